@@ -64,7 +64,10 @@ class Join:
     holder_connected: bool = False
     """Whether the current holder of `member.instance_id` has a stream to this coordinator."""
     is_polling: bool = False
-    """Whether this is part of a Poll, whose subscription may be empty or name unknown topics."""
+    """Whether this join is part of a `PollingHeartbeat` from a Kafka KIP-848 consumer.
+
+    Its subscription may then be empty, or name topics that do not exist.
+    """
     user: str = ""
     """The caller, who becomes the creator of a new group. Empty without a login."""
 
@@ -79,7 +82,10 @@ class PollingHeartbeat:
     group: GroupName
     member: MemberInfo
     subscription: Subscription
-    """The subscription as the member sent it. See `Poller.subscription`."""
+    """The subscription as the member sent it, before it was resolved to topic names for its user.
+
+    See `Poller.subscription`.
+    """
     catalog: TopicCatalog
     now_ms: int
     member_epoch: Epoch = NO_EPOCH
@@ -88,9 +94,9 @@ class PollingHeartbeat:
     """The partitions that the member reports, or None if they are unchanged since its last report.
     """
     filled_in_at_epoch: Epoch = NO_EPOCH
-    """The member's epoch when the caller filled in the fields that the heartbeat omitted.
+    """The member's epoch when the node filled in the fields that this heartbeat omitted as unchanged.
 
-    It is 0 if no field was omitted.
+    The heartbeat is refused if the epoch has changed since. It is 0 if no field was omitted.
     """
     is_leaving_temporarily: bool = False
     """Whether a static member is stopping and will return. `member_epoch` is then 0."""
@@ -258,7 +264,10 @@ class ClassicSync:
     assignments: tuple[ClassicAssignment, ...]
     protocol_type: str = ""
     protocol: str = ""
-    """The protocol that the member believes the group has, or empty. `protocol_type` is alike."""
+    """The assignment protocol that the member believes the group uses, or "" if it names none.
+
+    If this or `protocol_type` is given, it must equal the group's.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,11 +295,14 @@ class ClassicCommit:
 class StageOffsets:
     """Command to commit offsets within a transaction.
 
-    They stay pending ("staged") until an `ResolveStagedOffsets` commits or discards them.
+    They stay pending ("staged") until a `ResolveStagedOffsets` command commits or discards them.
     """
 
     caller: ClassicCaller
-    """The member, classic or not, that has read up to the offsets. Without one, its epoch is negative."""
+    """The group, and the member that has read up to these offsets, whichever protocol it uses.
+
+    If the request names no member, the member id is empty and the generation is negative.
+    """
     offsets: tuple[OffsetToCommit, ...]
     catalog: TopicCatalog
     now_ms: int
@@ -321,7 +333,10 @@ class BatchedCommits:
 
     commits: tuple[MemberCommit, ...]
     catalog: TopicCatalog
-    """The current topics, which replace the possibly stale catalogs of the classic commits."""
+    """The cluster's current topics, against which commits of Kafka's classic protocol are checked.
+
+    This replaces the catalog in each `ClassicCommit`, which may have become stale.
+    """
 
 
 Command = (

@@ -16,7 +16,7 @@ deserves an alarm. This module has no clock and runs nothing on its own.
 A heartbeat costs one dictionary lookup. The deadlines are in a heap, and a deadline is compared
 with the member's last heartbeat only when it becomes due.
 
-Invariant: the heap holds at most two entries per member, plus HEAP_SLACK.
+Invariant: the heap holds at most two entries per member, plus DEADLINE_HEAP_EXTRA_ENTRIES_MAX.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from consumer_groups.types import (
 
 EXPIRY_RETRY_MS: Final = 1_000.0
 """How long to wait before reporting an expired member again, if it is still in the group."""
-HEAP_SLACK: Final = 64
+DEADLINE_HEAP_EXTRA_ENTRIES_MAX: Final = 64
 
 MemberKey = tuple[GroupName, MemberId]
 
@@ -49,7 +49,7 @@ class MemberInactivity(NamedTuple):
 
     silent_ms: float
     idle_ms: float
-    """The time without progress, which is 0 while the member owns no partitions."""
+    """How long the member has not processed a record, in ms. It is 0 while it owns no partitions."""
 
 
 class StalledMember(NamedTuple):
@@ -78,28 +78,37 @@ class _MemberTimers:
     revoked_at_ms: dict[TopicPartition, float]
     """When the member was asked to release each partition that is being revoked."""
     awaited_since_ms: float
-    """When its classic group began to wait for the member, if it is waiting."""
+    """When a rebalance of Kafka's classic protocol began to wait for this member's join or sync.
+
+    The value matters only while the rebalance is waiting for the member.
+    """
     expiry_reported_ms: float = float("-inf")
     """When `MemberDeadlines.take_due_expiries` last reported the member as expired."""
     scheduled_ms: float = float("inf")
-    """The time of the member's valid heap entry."""
+    """The deadline under which the member is queued in the heap of deadlines, or infinity if it is not.
 
-    def earliest_deadline(self, no_progress_ms: float | None) -> tuple[float, ExpiryCause]:
+    The member's heap entries with any other time are stale.
+    """
+
+    def earliest_deadline(self, no_progress_timeout_ms: float | None) -> tuple[float, ExpiryCause]:
         """Return the member's earliest deadline and its cause."""
-        info = self.member.info
-        earliest_expiry = (self.last_contact_ms + info.session_timeout_ms, ExpiryCause.SESSION)
+        member_info = self.member.info
+        earliest_expiry = (
+            self.last_contact_ms + member_info.session_timeout_ms,
+            ExpiryCause.SESSION,
+        )
         if self.revoked_at_ms or self.member.awaited:
             rebalance_deadline_ms = (
                 min(self.revoked_at_ms.values(), default=self.awaited_since_ms)
-                + info.rebalance_timeout_ms
+                + member_info.rebalance_timeout_ms
             )
             earliest_expiry = min(
                 earliest_expiry,
                 (rebalance_deadline_ms, ExpiryCause.REBALANCE),
                 key=lambda expiry: expiry[0],
             )
-        if no_progress_ms is not None and self.member.owned:
-            progress_deadline_ms = self.last_progress_ms + no_progress_ms
+        if no_progress_timeout_ms is not None and self.member.owned:
+            progress_deadline_ms = self.last_progress_ms + no_progress_timeout_ms
             earliest_expiry = min(
                 earliest_expiry,
                 (progress_deadline_ms, ExpiryCause.NO_PROGRESS),
@@ -141,15 +150,15 @@ class MemberDeadlines:
         for name, group in sorted(state.groups.items()):
             self.update_group(name, group, now_ms)
 
-    def record_contact(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
+    def record_contact(self, group_name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Renew a member's session. An unknown member is ignored."""
-        timers = self._timers_by_member.get((name, member_id))
+        timers = self._timers_by_member.get((group_name, member_id))
         if timers is not None:
             timers.last_contact_ms = now_ms
 
-    def record_progress(self, name: GroupName, member_id: MemberId, now_ms: float) -> None:
+    def record_progress(self, group_name: GroupName, member_id: MemberId, now_ms: float) -> None:
         """Record that the member processed records, or that it had none to process."""
-        timers = self._timers_by_member.get((name, member_id))
+        timers = self._timers_by_member.get((group_name, member_id))
         if timers is not None:
             timers.last_progress_ms = now_ms
 
@@ -189,17 +198,19 @@ class MemberDeadlines:
         """
         expire_commands = []
         while self._deadline_heap and self._deadline_heap[0][0] <= now_ms:
-            scheduled_ms, key = heapq.heappop(self._deadline_heap)
-            timers = self._timers_by_member.get(key)
+            scheduled_ms, member_key = heapq.heappop(self._deadline_heap)
+            timers = self._timers_by_member.get(member_key)
             if timers is None or timers.scheduled_ms != scheduled_ms:
                 continue
             timers.scheduled_ms = float("inf")
             due_ms, cause = timers.earliest_deadline(self._no_progress_timeout_ms)
             if due_ms <= now_ms:
                 epoch = timers.member.epoch
-                expire_commands.append(ExpireMember(key[0], key[1], epoch, cause, wall_ms))
+                expire_commands.append(
+                    ExpireMember(member_key[0], member_key[1], epoch, cause, wall_ms)
+                )
                 timers.expiry_reported_ms = now_ms
-            self._schedule_deadline(key, timers)
+            self._schedule_deadline(member_key, timers)
         return expire_commands
 
     def next_deadline_ms(self) -> float | None:
@@ -209,57 +220,59 @@ class MemberDeadlines:
         """
         return self._deadline_heap[0][0] if self._deadline_heap else None
 
-    def stalled_members(self, now_ms: float, bound_ms: float) -> list[StalledMember]:
-        """Return the members that own partitions but have made no progress for at least `bound_ms`."""
+    def stalled_members(self, now_ms: float, threshold_ms: float) -> list[StalledMember]:
+        """Return the members that own partitions but have made no progress for at least `threshold_ms`."""
         return [
-            StalledMember(*key, now_ms - timers.last_progress_ms)
-            for key, timers in self._timers_by_member.items()
-            if timers.member.owned and now_ms - timers.last_progress_ms >= bound_ms
+            StalledMember(*member_key, now_ms - timers.last_progress_ms)
+            for member_key, timers in self._timers_by_member.items()
+            if timers.member.owned and now_ms - timers.last_progress_ms >= threshold_ms
         ]
 
     def inactivity_of(
-        self, name: GroupName, member_id: MemberId, now_ms: float
+        self, group_name: GroupName, member_id: MemberId, now_ms: float
     ) -> MemberInactivity | None:
         """Return the time since the member's last heartbeat and progress, or None if it is unknown."""
-        timers = self._timers_by_member.get((name, member_id))
+        timers = self._timers_by_member.get((group_name, member_id))
         if timers is None:
             return None
         idle_ms = now_ms - timers.last_progress_ms if timers.member.owned else 0.0
         return MemberInactivity(now_ms - timers.last_contact_ms, idle_ms)
 
-    def unowned_durations_ms(self, name: GroupName, now_ms: float) -> dict[TopicPartition, float]:
+    def unowned_durations_ms(
+        self, group_name: GroupName, now_ms: float
+    ) -> dict[TopicPartition, float]:
         """Return how long each unowned partition of the group has had no owner, in ms."""
-        group = self._groups.get(name)
-        unowned_since_ms = group.unowned_since_ms if group is not None else {}
+        last_seen_state = self._groups.get(group_name)
+        unowned_since_ms = last_seen_state.unowned_since_ms if last_seen_state is not None else {}
         return {partition: now_ms - since_ms for partition, since_ms in unowned_since_ms.items()}
 
-    def unowned_partitions(self, now_ms: float, bound_ms: float) -> list[UnownedPartition]:
-        """Return the subscribed partitions that have had no owner for at least `bound_ms`."""
+    def unowned_partitions(self, now_ms: float, threshold_ms: float) -> list[UnownedPartition]:
+        """Return the subscribed partitions that have had no owner for at least `threshold_ms`."""
         return [
-            UnownedPartition(name, partition, now_ms - since_ms)
-            for name, group in self._groups.items()
-            for partition, since_ms in group.unowned_since_ms.items()
-            if now_ms - since_ms >= bound_ms
+            UnownedPartition(group_name, partition, now_ms - since_ms)
+            for group_name, last_seen_state in self._groups.items()
+            for partition, since_ms in last_seen_state.unowned_since_ms.items()
+            if now_ms - since_ms >= threshold_ms
         ]
 
     def _update_members(
         self,
-        name: GroupName,
+        group_name: GroupName,
         group: Group,
         previous_members: Mapping[MemberId, Member],
         now_ms: float,
     ) -> None:
         for member_id in previous_members:
             if member_id not in group.members:
-                self._timers_by_member.pop((name, member_id), None)
+                self._timers_by_member.pop((group_name, member_id), None)
         for member_id, member in group.members.items():
             if previous_members.get(member_id) is member:
                 continue
-            key = (name, member_id)
-            timers = self._timers_by_member.get(key)
+            member_key = (group_name, member_id)
+            timers = self._timers_by_member.get(member_key)
             if timers is None:
                 revoked_ms = dict.fromkeys(member.revoking, now_ms)
-                timers = self._timers_by_member[key] = _MemberTimers(
+                timers = self._timers_by_member[member_key] = _MemberTimers(
                     member, now_ms, now_ms, revoked_ms, now_ms
                 )
             else:
@@ -273,16 +286,19 @@ class MemberDeadlines:
                     partition: revoked_at_ms.get(partition, now_ms) for partition in member.revoking
                 }
                 timers.member = member
-            self._schedule_deadline(key, timers)
+            self._schedule_deadline(member_key, timers)
 
-    def _schedule_deadline(self, key: MemberKey, timers: _MemberTimers) -> None:
+    def _schedule_deadline(self, member_key: MemberKey, timers: _MemberTimers) -> None:
         """Push the member's deadline onto the heap, unless it already has an earlier entry."""
         due_ms, _ = timers.earliest_deadline(self._no_progress_timeout_ms)
         if due_ms >= timers.scheduled_ms:
             return
         timers.scheduled_ms = due_ms
-        heapq.heappush(self._deadline_heap, (due_ms, key))
-        if len(self._deadline_heap) > 2 * len(self._timers_by_member) + HEAP_SLACK:
+        heapq.heappush(self._deadline_heap, (due_ms, member_key))
+        if (
+            len(self._deadline_heap)
+            > 2 * len(self._timers_by_member) + DEADLINE_HEAP_EXTRA_ENTRIES_MAX
+        ):
             self._deadline_heap = [
                 (member_timers.scheduled_ms, member_key)
                 for member_key, member_timers in self._timers_by_member.items()

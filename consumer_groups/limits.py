@@ -48,15 +48,16 @@ PATTERN_NESTING_MAX: Final = 32
 PATTERN_STATES_MAX: Final = 2_000
 """The most states in a pattern's automaton, after repetitions are expanded."""
 PATTERN_CACHE_MAX: Final = 1_000
-"""The most sets of states that a matcher caches."""
+"""The most sets of automaton states that a compiled topic pattern caches before it clears its cache."""
 
 
 def available_to_user(limit: int, total_usage: int, user_usage: int) -> int:
-    """Return how much more of a coordinator's limit a user may take.
+    """Return how much more of a limited resource, such as groups or offsets, one user may take.
 
-    `total_usage` is what all users hold together, and `user_usage` is this user's part. Users who hold little may
-    use a reserve above the limit. This is the rule of the node's other shared limits
-    (docs/explanation/sharing.md). It is repeated here because this package imports no other.
+    `total_usage` is what all users of the coordinator hold together, and `user_usage` is this user's
+    part. Users who hold little may exceed `limit`, by using a reserve of a quarter of it. This is the
+    rule of the node's other shared limits (docs/explanation/sharing.md). It is repeated here because
+    this package imports no other.
     """
     return max(0, limit - total_usage, (limit + limit // 4 - total_usage - user_usage) // 2)
 

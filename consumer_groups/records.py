@@ -57,9 +57,9 @@ class GroupCreated:
     epoch: Epoch
     at_ms: int
     younger_from: PartitionSerial = NO_SERIAL
-    """The first partition serial that was created after the group.
+    """The lowest creation number (`PartitionSerial`) of any partition that is newer than the group.
 
-    An existing group takes this value only if its own is 0.
+    If the record is for an existing group, the group takes this value only if its own is 0 (unknown).
     """
     creator: str = ""
     """The user who created the group. See `Group.creator`."""
@@ -72,10 +72,16 @@ class MemberJoined:
     group: GroupName
     member: MemberInfo
     joined_epoch: Epoch
-    """The member's position in the join order. A member that `replaces` another inherits it."""
+    """The group epoch at which the member joined, by which members are sorted into their join order.
+
+    A static member that `replaces` an earlier one inherits its value.
+    """
     joined_at_ms: int
     replaces: MemberId = NO_MEMBER
-    """The predecessor to remove. Its partitions become free, and the new member gets its target."""
+    """The earlier member with the same instance id, which this static member replaces, or NO_MEMBER.
+
+    That member is removed. Its partitions become free, and the new member gets its target assignment.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +197,9 @@ class OffsetsCommitted:
     offsets: tuple[OffsetToCommit, ...]
     """The offsets, sorted by partition, with each partition at most once."""
     catalog_version: int = 0
-    """The catalog version in which these topics were looked up, or 0 for the group's own version.
+    """The version of the cluster's metadata in which the topics of these offsets were found to exist.
+
+    It is 0 if they were checked only against the topics that the group had already resolved.
     """
 
 
@@ -206,7 +214,11 @@ class StagedOffsets:
     transactional_id: str = ""
     staged_at_ms: int = 0
     ranks: tuple[int, ...] = ()
-    """One number for each offset, which is higher if it was staged later. Empty means all are 0."""
+    """The order in which the offsets arrived, as one number for each item of `offsets`.
+
+    A higher number means a later arrival, among all open transactions of the group. An empty tuple
+    means that all numbers are 0.
+    """
 
 
 @dataclass(frozen=True, slots=True)

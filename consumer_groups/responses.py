@@ -82,13 +82,13 @@ class JoinResult:
 
 @dataclass(frozen=True, slots=True)
 class PollResult:
-    """The response to Poll."""
+    """The response to a `PollingHeartbeat`, which is one heartbeat of a Kafka KIP-848 consumer."""
 
     member_epoch: Epoch
     assigned: tuple[TopicPartition, ...]
     """The partitions to send to the member as its assignment, sorted."""
     is_reconciled: bool
-    """Whether the member has taken its whole target and holds nothing else."""
+    """Whether the member has confirmed all partitions of its target assignment, and holds no others."""
     member_count: int
     """The number of members in the group."""
 
@@ -116,7 +116,7 @@ class MemberExpiryResult:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsStored:
-    """The response to CommitOffsets, StoreOffsets and ClassicCommit, once the offsets are committed."""
+    """The response to a command that commits offsets, with the group and the number of offsets."""
 
     group: GroupName
     count: int

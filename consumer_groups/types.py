@@ -13,7 +13,10 @@ from typing import Final, NamedTuple, NewType
 
 GroupName = NewType("GroupName", str)
 MemberId = NewType("MemberId", str)
-"""A random id that the joining side generates. Each incarnation of a consumer has a new one."""
+"""The id of a consumer group member, which is random and new each time a consumer starts.
+
+The side that sends the join generates it.
+"""
 InstanceId = NewType("InstanceId", str)
 """The id that an operator gives a static member, kept across restarts. Empty for a dynamic member.
 """
@@ -35,7 +38,7 @@ CommittedOffset = NewType("CommittedOffset", int)
 
 NO_EPOCH = Epoch(0)
 NO_SERIAL = PartitionSerial(0)
-"""The value of a serial that is unknown."""
+"""The `PartitionSerial` that stands for an unknown place in the order of the partitions' creation."""
 NO_MEMBER = MemberId("")
 
 
@@ -127,10 +130,13 @@ class TopicCatalog:
     by_name: Mapping[str, TopicView]
     by_id: Mapping[TopicId, TopicView]
     serials: Mapping[TopicId, Sequence[PartitionSerial]] = field(default_factory=dict)
-    """The serials of each topic's partitions, by number. They ascend, as partitions are only added.
+    """The creation numbers of each topic's partitions, indexed by partition number.
+
+    These numbers count all partitions of the cluster in the order of their creation. Within a topic
+    they ascend, because partitions are only added.
     """
     next_serial: PartitionSerial = NO_SERIAL
-    """The serial that the next new partition will get."""
+    """The creation number that the cluster's next new partition will get. See `PartitionSerial`."""
 
     @classmethod
     def of(
@@ -141,11 +147,11 @@ class TopicCatalog:
         next_serial: PartitionSerial = NO_SERIAL,
     ) -> TopicCatalog:
         """Build a catalog from its topics."""
-        views = sorted(topics, key=lambda view: view.name)
+        sorted_topics = sorted(topics, key=lambda topic: topic.name)
         return cls(
             version,
-            {view.name: view for view in views},
-            {view.topic_id: view for view in views},
+            {view.name: view for view in sorted_topics},
+            {view.topic_id: view for view in sorted_topics},
             serials or {},
             next_serial,
         )
@@ -158,8 +164,8 @@ class TopicCatalog:
         return bisect_left(self.serials.get(topic_id, ()), serial)
 
     def __contains__(self, partition: TopicPartition) -> bool:
-        view = self.by_id.get(partition.topic_id)
-        return view is not None and 0 <= partition.partition < view.partition_count
+        topic = self.by_id.get(partition.topic_id)
+        return topic is not None and 0 <= partition.partition < topic.partition_count
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,9 +211,9 @@ class Poller:
     """
 
     subscription: Subscription = Subscription()
-    """The subscription as the member sent it.
+    """The subscription exactly as the member sent it, which may be a pattern.
 
-    Its MemberInfo has the topic names that this resolves to for the member's user.
+    The member's `MemberInfo` instead has the topic names that it resolves to for the member's user.
     """
     epoch: Epoch = NO_EPOCH
     """The epoch that is sent to the member as its member epoch."""
@@ -218,7 +224,10 @@ class Poller:
     since: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
     """The epoch at which each partition was first sent to the member, since it last joined."""
     offered: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
-    """The partitions sent to the member but not reported by it, with the epoch of their last change."""
+    """The partitions that were sent to the member, but that its heartbeats do not yet report as owned.
+
+    Each maps to the epoch at which it entered this state.
+    """
     taken: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
     """The partitions that the member has reported as its own, with the epoch of their last change."""
     withdrawn: Mapping[TopicPartition, Epoch] = field(default_factory=dict)

@@ -16,8 +16,8 @@ from typing import Any, Final
 from replication.errors import ReplicationError
 from replication.ports import CallFailed
 
-DEFECT_IN: Final = "defect_in"
-"""The key in the exception handler's context that names the work which met a defect."""
+FAILED_TASK_CONTEXT_KEY: Final = "defect_in"
+"""The key in the asyncio exception handler's context that names the background task that failed."""
 
 
 def is_defect(error: BaseException) -> bool:
@@ -32,13 +32,17 @@ def is_defect(error: BaseException) -> bool:
     )
 
 
-def report_defect(error: BaseException, work: str) -> None:
+def report_defect(error: BaseException, task_name: str) -> None:
     """Report an unexpected exception to the event loop's exception handler, which stops the node.
 
-    `work` names the background task that raised the exception.
+    `task_name` names the background task that raised the exception.
     """
     asyncio.get_running_loop().call_exception_handler(
-        {"message": f"a defect in {work}", "exception": error, DEFECT_IN: work}
+        {
+            "message": f"a defect in {task_name}",
+            "exception": error,
+            FAILED_TASK_CONTEXT_KEY: task_name,
+        }
     )
 
 

@@ -24,7 +24,7 @@ confirmed, and a node that cannot confirm a time itself uses the median of those
 | Its clock is off by more than `offset_max_ms`, or was within the last DISTRUST_PERIOD_MS. | the confirmed time | no |
 | It knows too few clocks, or they disagree. | the last confirmed time plus the time elapsed since; if none was ever confirmed, the latest known clock | no |
 | It is the only node of its cluster. | its own clock | yes |
-| It sees the confirmed time itself step. | the new time | no, for STEP_PAUSE_MS |
+| It sees the confirmed time itself step. | the new time | no, for DELETION_PAUSE_AFTER_TIME_JUMP_MS |
 
 A leader with a wrong clock keeps its leaderships. It knows the correct time to within half a round
 trip, which is enough for timestamps, and moving every leadership would cost more than it helps. It
@@ -55,12 +55,15 @@ from replication.types import NodeId
 OFFSET_MAX_MS: Final = 10_000.0
 DISTRUST_PERIOD_MS: Final = 10_000.0
 """How long a clock that was wrong must be correct before it is trusted again."""
-STEP_PAUSE_MS: Final = 3_600_000.0
-"""How long deletion by age is suspended after the confirmed time has stepped."""
+DELETION_PAUSE_AFTER_TIME_JUMP_MS: Final = 3_600_000.0
+"""How long deletion by age is suspended after the cluster's agreed time has jumped."""
 READING_MAX_AGE_MS: Final = 30_000.0
-"""The age beyond which a reading of another node's clock is ignored."""
-READING_KEPT_MS: Final = 5_000.0
-"""How long a reading is preferred to later ones that agree with it but had a longer round trip."""
+"""The age beyond which a measurement of another node's wall clock is ignored."""
+PRECISE_CLOCK_READING_KEPT_MS: Final = 5_000.0
+"""How long a measurement of a peer's clock is kept in favour of newer, less precise ones.
+
+A newer measurement is ignored during this time if it agrees but had a longer round trip.
+"""
 
 _log = logging.getLogger(__name__)
 _NEVER: Final = float("-inf")
@@ -70,9 +73,9 @@ class ClockState(Enum):
     """The result of comparing this node's clock with those of the other nodes."""
 
     AGREES = "agrees"
-    """The clock agrees with the confirmed time."""
+    """This node's wall clock agrees with the time that a majority of the nodes has confirmed."""
     WRONG = "wrong"
-    """The clock is off, or was off within the last DISTRUST_PERIOD_MS."""
+    """This node's wall clock is too far from the cluster's, or was in the last DISTRUST_PERIOD_MS."""
     DISPUTED = "disputed"
     """The known clocks disagree, and no time has ever been confirmed."""
     UNCONFIRMED = "unconfirmed"
@@ -84,7 +87,9 @@ class _ClockReading:
     """One reading of another node's wall clock."""
 
     origin_ms: float | None
-    """That clock's value when this machine's elapsed time was 0. None if the node reports no clock.
+    """The peer's wall-clock time, in Unix milliseconds, at which this machine's elapsed time was 0.
+
+    Adding the elapsed time gives the peer's current time. It is None if the peer reports no clock.
     """
     round_trip_ms: float
     taken_ms: float
@@ -111,14 +116,17 @@ class ClusterClock:
         self.state = ClockState.UNCONFIRMED
         self.monotonic_ms: Callable[[], float] = clock.monotonic_ms
         self.elapsed_ms: Callable[[], float] = clock.elapsed_ms
-        """The elapsed time that heartbeats carry. See `replication.ports.MachineClock`."""
+        """Returns this machine's elapsed milliseconds, which keep counting while it is suspended.
+
+        Heartbeats carry this value. See `replication.ports.MachineClock`.
+        """
         self.own_wall_ms: Callable[[], int] = clock.wall_ms
         """The machine's own wall clock, which may be wrong."""
         self._on_compared = on_compared
         self._other_nodes: Sequence[NodeId] = ()
         self._peer_clock_readings: dict[NodeId, _ClockReading] = {}
         self._controller_readings: dict[NodeId, _ClockReading] = {}
-        """The readings of the cluster time that controllers have confirmed."""
+        """The cluster's time as each controller has reported it in its heartbeat responses, by node id."""
         self._has_majority = False
         self._time_at_elapsed_zero_ms = self.own_wall_ms() - self.elapsed_ms()
         """The value of the cluster time when this machine's elapsed time was 0."""
@@ -129,25 +137,29 @@ class ClusterClock:
 
     def wall_ms(self) -> int:
         """Return the time to use for timestamps, in Unix milliseconds."""
-        own_ms = self.own_wall_ms()
-        time_ms = self._time_at_elapsed_zero_ms + self.elapsed_ms()
-        if self.state is not ClockState.WRONG and abs(own_ms - time_ms) <= self.offset_max_ms:
-            return own_ms
-        return int(time_ms)
+        local_wall_ms = self.own_wall_ms()
+        cluster_time_ms = self._time_at_elapsed_zero_ms + self.elapsed_ms()
+        if (
+            self.state is not ClockState.WRONG
+            and abs(local_wall_ms - cluster_time_ms) <= self.offset_max_ms
+        ):
+            return local_wall_ms
+        return int(cluster_time_ms)
 
     def deletion_time_ms(self) -> int | None:
         """Return the Unix time in milliseconds by which to decide whether data has expired.
 
         Return None if the time is uncertain. No data may then be deleted because of its age.
         """
-        own_ms = self.own_wall_ms()
+        local_wall_ms = self.own_wall_ms()
         elapsed_ms = self.elapsed_ms()
         if (
             self.state is ClockState.AGREES
-            and abs(own_ms - self._time_at_elapsed_zero_ms - elapsed_ms) <= self.offset_max_ms
-            and elapsed_ms - self._last_time_jump_at_ms >= STEP_PAUSE_MS
+            and abs(local_wall_ms - self._time_at_elapsed_zero_ms - elapsed_ms)
+            <= self.offset_max_ms
+            and elapsed_ms - self._last_time_jump_at_ms >= DELETION_PAUSE_AFTER_TIME_JUMP_MS
         ):
-            return own_ms
+            return local_wall_ms
         return None
 
     def majority_time_ms(self) -> int:
@@ -200,17 +212,17 @@ class ClusterClock:
             round_trip_ms = now_ms - sent_ms
             if not 0 <= round_trip_ms <= self.offset_max_ms:
                 return  # The reading is too imprecise.
-            origin_ms = wall_ms - (sent_ms + now_ms) / 2
+            time_at_elapsed_zero_ms = wall_ms - (sent_ms + now_ms) / 2
             if (
                 previous_reading is not None
                 and previous_reading.origin_ms is not None
                 and previous_reading.round_trip_ms < round_trip_ms
-                and abs(previous_reading.origin_ms - origin_ms)
+                and abs(previous_reading.origin_ms - time_at_elapsed_zero_ms)
                 <= round_trip_ms  # or it was stepped
-                and now_ms - previous_reading.taken_ms < READING_KEPT_MS
+                and now_ms - previous_reading.taken_ms < PRECISE_CLOCK_READING_KEPT_MS
             ):
                 return
-            readings[node_id] = _ClockReading(origin_ms, round_trip_ms, now_ms)
+            readings[node_id] = _ClockReading(time_at_elapsed_zero_ms, round_trip_ms, now_ms)
         if not self._was_confirmed:
             self.compare_clocks(self._other_nodes)
 
@@ -278,11 +290,11 @@ class ClusterClock:
     def _is_fresh(self, clock_reading: _ClockReading) -> bool:
         return self.elapsed_ms() - clock_reading.taken_ms <= READING_MAX_AGE_MS
 
-    def _confirm_time(self, origin_ms: float, elapsed_ms: float) -> None:
-        step_ms = origin_ms - self._time_at_elapsed_zero_ms
-        if self._was_confirmed and abs(step_ms) > self.offset_max_ms:
+    def _confirm_time(self, time_at_elapsed_zero_ms: float, elapsed_ms: float) -> None:
+        time_jump_ms = time_at_elapsed_zero_ms - self._time_at_elapsed_zero_ms
+        if self._was_confirmed and abs(time_jump_ms) > self.offset_max_ms:
             self._last_time_jump_at_ms = elapsed_ms
-            _log.warning("cluster_time_stepped", extra={"by_ms": round(step_ms)})
-        self._time_at_elapsed_zero_ms = origin_ms
+            _log.warning("cluster_time_stepped", extra={"by_ms": round(time_jump_ms)})
+        self._time_at_elapsed_zero_ms = time_at_elapsed_zero_ms
         self._was_confirmed = True
         self.confirmed.set()

@@ -200,7 +200,10 @@ class ReplicatedGroup(Protocol):
         ...
 
     async def move_log_start(self, start: Position) -> None:
-        """Propose and await a control entry that moves the log's start."""
+        """Delete the log's entries before the position `start` on all replicas.
+
+        This proposes a control entry that sets the log's new start, and waits until it is committed.
+        """
         ...
 
     def add_observer(self, observer: GroupObserver) -> None:
@@ -291,9 +294,9 @@ class MembershipClaim:
     """A report that a node of another cluster has called this node as a member of that cluster."""
 
     node_id: NodeId
-    """The node that makes the claim."""
+    """The node of the other cluster, which has called this node as a member of that cluster."""
     cluster_id: int
-    """The cluster of that node."""
+    """The id of the other cluster, to which the calling node belongs."""
 
 
 class GroupHost(Protocol):

@@ -16,7 +16,7 @@ INTERVAL_RECHECK_MS: Final = 10_000
 
 async def run_periodically(
     work: Callable[[], Awaitable[object]],
-    interval_ms: Callable[[], int],
+    get_interval_ms: Callable[[], int],
     *,
     first_within_ms: float = math.inf,
 ) -> None:
@@ -24,35 +24,35 @@ async def run_periodically(
 
     While the interval is 0, `work` is not run. The first wait lasts at most `first_within_ms`.
     """
-    longest_ms = first_within_ms
+    wait_limit_ms = first_within_ms
 
     def after_ms() -> float:
-        now_ms = interval_ms()
-        return min(now_ms, longest_ms) if now_ms else math.inf
+        current_interval_ms = get_interval_ms()
+        return min(current_interval_ms, wait_limit_ms) if current_interval_ms else math.inf
 
     while True:
         waited_ms = 0.0
-        while (left_ms := after_ms() - waited_ms) > 0:
-            pause_ms = min(left_ms, INTERVAL_RECHECK_MS)
+        while (remaining_ms := after_ms() - waited_ms) > 0:
+            pause_ms = min(remaining_ms, INTERVAL_RECHECK_MS)
             await asyncio.sleep(pause_ms / 1_000)
             waited_ms += pause_ms
-        longest_ms = math.inf
+        wait_limit_ms = math.inf
         await work()
 
 
 async def gather_bounded(
-    actions: Sequence[Callable[[], Awaitable[ResultT]]], concurrent: int
+    actions: Sequence[Callable[[], Awaitable[ResultT]]], concurrency_max: int
 ) -> list[ResultT]:
-    """Start the actions in order, at most `concurrent` at a time.
+    """Start the actions in order, at most `concurrency_max` at a time.
 
     Return their results in the order of completion.
     """
-    queue = deque(actions)
+    pending_actions = deque(actions)
     results: list[ResultT] = []
 
     async def work() -> None:
-        while queue:
-            results.append(await queue.popleft()())
+        while pending_actions:
+            results.append(await pending_actions.popleft()())
 
-    await asyncio.gather(*(work() for _ in range(min(len(queue), concurrent))))
+    await asyncio.gather(*(work() for _ in range(min(len(pending_actions), concurrency_max))))
     return results

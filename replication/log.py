@@ -111,14 +111,18 @@ class ReplicaLog(Protocol):
 
     @property
     def memberships(self) -> Sequence[tuple[Position, Membership]]:
-        """The group's members at the log's start, then each later change with its entry's position."""
+        """The Raft group's memberships in this log, as (position, membership) pairs in log order.
+
+        The first is the membership at the log's start. Each later one has the position of its entry.
+        """
         ...
 
     @property
     def log_starts(self) -> Sequence[tuple[Position, Position]]:
-        """The entries that move the log's start and have not taken effect yet, in log order.
+        """The control entries that trim the beginning of the log and have not taken effect yet.
 
-        Each item is (entry position, new start). An entry takes effect through `log_start_committed`.
+        They are in log order. Each item is (position of the control entry, new start of the log). An
+        entry takes effect through `log_start_committed`.
         """
         ...
 
@@ -140,10 +144,11 @@ class ReplicaLog(Protocol):
         ...
 
     def accept_loss(self) -> Awaitable[None]:
-        """Let a `lost` replica continue with what is left of its log, at an operator's request.
+        """Let a replica that may have forgotten its votes continue with what is left of its log.
 
-        `lost` is cleared immediately, and the change is durable when the returned awaitable is done.
-        The awaitable may raise StorageFailed. Call this only if the log still exists.
+        An operator requests this in a forced recovery. `lost` is cleared immediately, and the change is
+        durable when the returned awaitable is done. The awaitable may raise StorageFailed. Call this
+        only if the log still exists.
         """
         ...
 
@@ -260,7 +265,10 @@ class HistoryCopy(Protocol):
 
     @property
     def end_min(self) -> Position:
-        """The committed position up to which the receiver needs the Raft log to use this history."""
+        """The log position that a snapshot install must at least reach for this history to be usable.
+
+        The entries below it are committed. The receiver needs those from `start` on, besides the history.
+        """
         ...
 
     @property
@@ -301,7 +309,10 @@ class LogInstaller(Protocol):
 
     @property
     def may_finish(self) -> bool:
-        """Whether enough of the log has arrived to use the copy. See `HistoryCopy.end_min`."""
+        """Whether enough of the log has arrived for the copy to replace this replica's log.
+
+        A copy that includes a history must reach `HistoryCopy.end_min`.
+        """
         ...
 
     @property

@@ -346,13 +346,14 @@ class ByteStream(Protocol):
     is_closed: bool
     """Whether the client has left. What it sent before stays in `buffer`."""
     is_paused: bool
-    """Whether nothing more is added to `buffer` until `fill` needs it."""
+    """Whether reading from the connection is paused, until a call of `fill` needs more bytes."""
     on_writable: Callable[[], None] | None
     """A callback for when the client has caught up after `write` returned False."""
     on_input: Callable[[], None] | None
     """A callback for when bytes were added to `buffer`. It must not raise.
 
-    `fill` does not see the bytes that it consumes, so the handler's task need not wake for them.
+    It may consume bytes from `buffer`. Those do not count for a waiting call of `fill`, so the
+    handler's task need not wake for them.
     """
 
     @property

@@ -19,23 +19,27 @@ T = TypeVar("T")
 
 
 async def receive_each(
-    stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
+    stream: ClientStream | ServerStream, handle_message: Callable[[bytes], T | None]
 ) -> T | None:
-    """Pass each received message to the callback `take`, until `take` returns something but None.
+    """Pass each received message to the callback `handle_message`, until it returns a value other than None.
 
-    Return that value, or None at the end of the stream. Raises CallFailed, and whatever `take` raises.
+    Return that value, or None at the end of the stream. Raises CallFailed, and whatever `handle_message` raises.
     """
     if isinstance(stream, DirectStream):
-        return await stream.receive_each(take)
-    return await receive_each_by_awaiting(stream, take)
+        return await stream.receive_each(handle_message)
+    return await receive_each_by_awaiting(stream, handle_message)
 
 
 async def receive_each_by_awaiting(
-    stream: ClientStream | ServerStream, take: Callable[[bytes], T | None]
+    stream: ClientStream | ServerStream, handle_message: Callable[[bytes], T | None]
 ) -> T | None:
-    """Do what `receive_each` does, by awaiting the stream's `receive` in a loop."""
+    """Pass each received message to `handle_message`, until it returns a value other than None.
+
+    Return that value, or None at the end of the stream. This is the slower form of `receive_each`,
+    which awaits the stream's `receive` in a loop and so works with any stream.
+    """
     while (message := await stream.receive()) is not None:
-        if (result := take(message)) is not None:
+        if (result := handle_message(message)) is not None:
             return result
     return None
 

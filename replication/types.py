@@ -40,7 +40,7 @@ DirectoryId = NewType("DirectoryId", int)
 
 METADATA_GROUP = GroupId(0)
 NO_TERM = Term(0)
-SHARED_REPLICAS_MAX: Final = 1 << 16
+INTERNED_REPLICAS_MAX: Final = 1 << 16
 
 
 T = TypeVar("T")
@@ -69,7 +69,7 @@ class LogPosition:
     term: Term
     """The term of the last entry below `end`, or 0 for an empty log."""
     end: Position
-    """The exclusive end."""
+    """The log position just after the last entry that this point includes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,9 +103,10 @@ class Membership:
     old_voters: tuple[Replica, ...] = ()
     learners: tuple[Replica, ...] = ()
     version: int = 0
-    """The version of the request that this configuration implements, as numbered by the requester.
+    """The version number that the requester of a membership change gave to this configuration.
 
-    It prevents a leader that knows only an older request from undoing a newer one.
+    A leader refuses a change to a lower version, so one that knows only an older request cannot undo a
+    newer one.
     """
 
     @property
@@ -135,7 +136,7 @@ class Membership:
         return None
 
 
-@lru_cache(SHARED_REPLICAS_MAX)
+@lru_cache(INTERNED_REPLICAS_MAX)
 def interned_replica(replica_id: ReplicaId, node_id: NodeId, directory_id: DirectoryId) -> Replica:
     """Return a cached `Replica` with these ids, so that thousands of partitions share a few objects."""
     return Replica(replica_id, node_id, directory_id)
@@ -162,7 +163,7 @@ class PeerJournalPosition:
     """
 
     boot_id: int
-    """The boot id of the reporting process, or 0 if no report was received."""
+    """The random id of the process run that reported the position, or 0 if no report was received."""
     lsn: int
 
 
@@ -190,10 +191,11 @@ class GroupCreation:
     that snapshot. In contrast, a log of records begins at a position that the group has agreed on.
     """
     slot_bits: int = 0
-    """The number of a position's low bits that count control entries. The rest is the offset.
+    """The number of low bits of a log position that count control entries. The rest is the offset.
 
-    A batch ends at the first position of the next offset, so control entries take no offset, unless
-    they use up all slots between two batches. With 0, positions and offsets are equal.
+    Each batch of records ends at a position whose low bits are 0. The control entries that follow it
+    only increment those bits, so they take no offset unless the bits overflow before the next batch.
+    With 0 bits, positions and offsets are equal.
     """
 
     def offset_at(self, position: Position) -> Offset:
@@ -246,9 +248,9 @@ class EntryMeta:
     """The header that the codec read from the frame, so that the log need not read it again."""
 
 
-def split_128_bits(identity: int) -> tuple[int, int]:
+def split_128_bits(id_value: int) -> tuple[int, int]:
     """Split a 128-bit id into its high and low 64 bits, for storing it in messages and files."""
-    return identity >> 64, identity & (1 << 64) - 1
+    return id_value >> 64, id_value & (1 << 64) - 1
 
 
 def join_128_bits(high_bits: int, low_bits: int) -> int:

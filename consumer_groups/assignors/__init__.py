@@ -42,11 +42,11 @@ def check_assignor(name: str) -> None:
 
 def elected_assignor(votes: Iterable[str]) -> str:
     """Return the assignor with the most votes, ignoring names that this version does not know."""
-    counts = dict.fromkeys(ASSIGNORS, 0)
+    vote_counts = dict.fromkeys(ASSIGNORS, 0)
     for vote in votes:
-        if vote in counts:
-            counts[vote] += 1
-    return max(counts, key=lambda name: counts[name])
+        if vote in vote_counts:
+            vote_counts[vote] += 1
+    return max(vote_counts, key=lambda name: vote_counts[name])
 
 
 __all__ = [

@@ -46,8 +46,8 @@ class RangeAssignor:
             for member_index, member_id in enumerate(members):
                 end = start + base_count + (member_index < remainder)
                 partitions_by_member[member_id] += [
-                    TopicPartition(topic_id, PartitionNumber(number))
-                    for number in range(start, end)
+                    TopicPartition(topic_id, PartitionNumber(partition_number))
+                    for partition_number in range(start, end)
                 ]
                 start = end
         return {

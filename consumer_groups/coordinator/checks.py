@@ -47,19 +47,22 @@ def check_group_name(name: GroupName) -> None:
     )
 
 
-def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
+def check_member_info(member_info: MemberInfo, *, polls: bool = False) -> None:
     """Validate a member's details. Raises INVALID_REQUEST, TOO_MANY_TOPICS or UNKNOWN_ASSIGNOR.
 
     A pattern is not validated until it is compiled.
     """
     normalized_member_id = (
-        re.sub("[+/=]", "_", info.member_id) if polls else info.member_id
+        re.sub("[+/=]", "_", member_info.member_id) if polls else member_info.member_id
     )  # Kafka uses base64.
     if not _is_valid_name(normalized_member_id, MEMBER_ID_CHARACTERS_MAX):
-        raise _invalid_name_error("member id", info.member_id, MEMBER_ID_CHARACTERS_MAX)
-    if info.instance_id and not _is_valid_name(info.instance_id, NAME_CHARACTERS_MAX):
-        raise _invalid_name_error("instance id", info.instance_id, NAME_CHARACTERS_MAX)
-    for field_name, text in (("client id", info.client_id), ("client host", info.client_host)):
+        raise _invalid_name_error("member id", member_info.member_id, MEMBER_ID_CHARACTERS_MAX)
+    if member_info.instance_id and not _is_valid_name(member_info.instance_id, NAME_CHARACTERS_MAX):
+        raise _invalid_name_error("instance id", member_info.instance_id, NAME_CHARACTERS_MAX)
+    for field_name, text in (
+        ("client id", member_info.client_id),
+        ("client host", member_info.client_host),
+    ):
         if len(text) > CLIENT_CHARACTERS_MAX or not text.isprintable():
             raise GroupError(
                 GroupErrorReason.INVALID_REQUEST,
@@ -67,15 +70,15 @@ def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
                 f" printable text of at most {CLIENT_CHARACTERS_MAX} characters",
                 {"value": ascii(text[:CLIENT_CHARACTERS_MAX])},
             )
-    check_session_timeout(info)
+    check_session_timeout(member_info)
     check_range(
         "rebalance_timeout_ms",
-        info.rebalance_timeout_ms,
+        member_info.rebalance_timeout_ms,
         REBALANCE_TIMEOUT_MS_MIN,
         REBALANCE_TIMEOUT_MS_MAX,
     )
-    check_assignor(info.assignor)
-    topics = info.subscription.topics
+    check_assignor(member_info.assignor)
+    topics = member_info.subscription.topics
     if len(topics) > TOPICS_PER_SUBSCRIPTION_MAX:
         raise GroupError(
             GroupErrorReason.TOO_MANY_TOPICS,
@@ -83,7 +86,7 @@ def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
             f" {TOPICS_PER_SUBSCRIPTION_MAX} may be named, a pattern may match more",
             {"value": str(len(topics)), "maximum": str(TOPICS_PER_SUBSCRIPTION_MAX)},
         )
-    if not topics and not info.subscription.pattern and not polls:
+    if not topics and not member_info.subscription.pattern and not polls:
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST, "a subscription names neither a topic nor a pattern"
         )
@@ -94,11 +97,11 @@ def check_member_info(info: MemberInfo, *, polls: bool = False) -> None:
         )
 
 
-def check_session_timeout(info: MemberInfo) -> None:
+def check_session_timeout(member_info: MemberInfo) -> None:
     """Raise INVALID_REQUEST if the session timeout is out of range."""
     check_range(
         "session_timeout_ms",
-        info.session_timeout_ms,
+        member_info.session_timeout_ms,
         SESSION_TIMEOUT_MS_MIN,
         SESSION_TIMEOUT_MS_MAX,
     )
@@ -134,11 +137,11 @@ def validate_and_sort_offsets(offsets: Iterable[OffsetToCommit]) -> tuple[Offset
         if not 0 <= leader_term <= POSITION_MAX:
             check_range("leader_term", leader_term, 0, POSITION_MAX)
         if metadata:
-            size = len(metadata.encode())
-            metadata_bytes += size
-            if size > METADATA_BYTES_MAX:
+            size_bytes = len(metadata.encode())
+            metadata_bytes += size_bytes
+            if size_bytes > METADATA_BYTES_MAX:
                 raise _metadata_too_large_error(
-                    f"of {_format_partition(partition)}", size, METADATA_BYTES_MAX
+                    f"of {_format_partition(partition)}", size_bytes, METADATA_BYTES_MAX
                 )
     if metadata_bytes > METADATA_BYTES_PER_REQUEST_MAX:
         raise _metadata_too_large_error(
@@ -174,8 +177,8 @@ def check_partitions(partitions: list[TopicPartition]) -> None:
 def check_partitions_exist(partitions: Iterable[TopicPartition], catalog: TopicCatalog) -> None:
     """Raise UNKNOWN_TOPIC or UNKNOWN_PARTITION unless all the partitions exist."""
     for partition in partitions:
-        view = catalog.by_id.get(partition.topic_id)
-        if view is None:
+        topic = catalog.by_id.get(partition.topic_id)
+        if topic is None:
             raise GroupError(
                 GroupErrorReason.UNKNOWN_TOPIC,
                 f"topic {partition.topic_id} does not exist: it was deleted, or was created only"
@@ -183,12 +186,12 @@ def check_partitions_exist(partitions: Iterable[TopicPartition], catalog: TopicC
                 {"topic_id": str(partition.topic_id)},
                 (partition,),
             )
-        if not 0 <= partition.partition < view.partition_count:
+        if not 0 <= partition.partition < topic.partition_count:
             raise GroupError(
                 GroupErrorReason.UNKNOWN_PARTITION,
-                f"partition {partition.partition} of topic {view.name} is out of range: 0 to"
-                f" {view.partition_count - 1}",
-                {"value": str(partition.partition), "maximum": str(view.partition_count - 1)},
+                f"partition {partition.partition} of topic {topic.name} is out of range: 0 to"
+                f" {topic.partition_count - 1}",
+                {"value": str(partition.partition), "maximum": str(topic.partition_count - 1)},
                 (partition,),
             )
 

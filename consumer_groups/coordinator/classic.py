@@ -78,32 +78,38 @@ def decide_join(
     The request may start a rebalance, or complete one and begin a new generation. Raises the errors of
     `check_join`, `check_classic_metadata_size` and `resolve_subscriptions`.
     """
-    name = command.group
-    info = command.member
+    group_name = command.group
+    member_info = command.member
     now_ms = command.now_ms
     existing_member = check_join(state, command)
     draft = GroupDecisionDraft.for_new_or_existing_group(
-        state, name, now_ms, command.catalog, command.user
+        state, group_name, now_ms, command.catalog, command.user
     )
     phase = classic_phase(draft.group)
     cause = _rebalance_cause(draft.group, command, existing_member)
     if existing_member is None:
         joined_epoch = Epoch(draft.group.epoch + (phase is not ClassicPhase.JOINING))
-        draft.emit(MemberJoined(name, info, joined_epoch, now_ms))
-    elif existing_member.info != info:
+        draft.emit(MemberJoined(group_name, member_info, joined_epoch, now_ms))
+    elif existing_member.info != member_info:
         replaced_id = existing_member.info.member_id if command.is_new else NO_MEMBER
-        draft.emit(MemberJoined(name, info, existing_member.joined_epoch, now_ms, replaced_id))
-    if existing_member is None or existing_member.info.subscription != info.subscription:
+        draft.emit(
+            MemberJoined(group_name, member_info, existing_member.joined_epoch, now_ms, replaced_id)
+        )
+    if existing_member is None or existing_member.info.subscription != member_info.subscription:
         resolve_subscriptions(draft, command.catalog)
     if cause is not None:
-        draft.bump_epoch(cause, now_ms, info.member_id, command.reason or info.client_id)
-        draft.emit(RebalanceBegan(name, command.protocol_type))
+        draft.bump_epoch(
+            cause, now_ms, member_info.member_id, command.reason or member_info.client_id
+        )
+        draft.emit(RebalanceBegan(group_name, command.protocol_type))
     if command.is_new or classic_phase(draft.group) is ClassicPhase.JOINING:
-        draft.emit(ProtocolsOffered(name, info.member_id, command.protocols, command.metadata))
+        draft.emit(
+            ProtocolsOffered(group_name, member_info.member_id, command.protocols, command.metadata)
+        )
         check_classic_metadata_size(state, draft.group)
     _begin_generation_if_ready(draft)
     return draft.records, MemberNotifications(
-        name, draft.group.epoch, removed=tuple(draft.removed_members)
+        group_name, draft.group.epoch, removed=tuple(draft.removed_members)
     )
 
 
@@ -203,18 +209,22 @@ def decide_leave(
     caller = command.caller
     if not caller.member_id and (group := state.groups.get(caller.group)):
         caller = caller._replace(member_id=group.instances.get(caller.instance_id, NO_MEMBER))
-    info = require_classic_member(state, caller).info
+    member_info = require_classic_member(state, caller).info
     draft = GroupDecisionDraft.for_existing_group(state, caller.group)
-    remove_member(draft, info, Cause.MEMBER_LEFT, command.now_ms)
+    remove_member(draft, member_info, Cause.MEMBER_LEFT, command.now_ms)
     return draft.records, draft.notifications()
 
 
-def remove_member(draft: GroupDecisionDraft, info: MemberInfo, cause: Cause, now_ms: int) -> None:
+def remove_member(
+    draft: GroupDecisionDraft, member_info: MemberInfo, cause: Cause, now_ms: int
+) -> None:
     """Remove a classic member. Start a rebalance, or let the running one continue without the member."""
     group = draft.group
     if classic_phase(group) is not ClassicPhase.JOINING:
         draft.emit(RebalanceBegan(group.name, group.protocol_type))
-    draft.emit(MemberRemoved(group.name, info.member_id, now_ms))
-    draft.bump_epoch(cause, now_ms, info.member_id, info.instance_id or info.client_id)
+    draft.emit(MemberRemoved(group.name, member_info.member_id, now_ms))
+    draft.bump_epoch(
+        cause, now_ms, member_info.member_id, member_info.instance_id or member_info.client_id
+    )
     drop_unsubscribed_topics(draft)
     _begin_generation_if_ready(draft)

@@ -1,4 +1,4 @@
-"""Validates the joins and the other requests of classic members."""
+"""Validates the JoinGroup and other requests of members that use Kafka's classic group protocol."""
 
 from __future__ import annotations
 
@@ -31,20 +31,23 @@ def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
     INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL and the errors of
     `require_classic_member`.
     """
-    info = command.member
+    member_info = command.member
     group = state.groups.get(command.group)
     _check_join_request(command)
     if command.is_new:
         existing_member = (
-            group.members.get(group.instances.get(info.instance_id, NO_MEMBER)) if group else None
+            group.members.get(group.instances.get(member_info.instance_id, NO_MEMBER))
+            if group
+            else None
         )
     else:
         existing_member = require_classic_member(
-            state, ClassicCaller(command.group, info.member_id, info.instance_id)
+            state, ClassicCaller(command.group, member_info.member_id, member_info.instance_id)
         )
-        if existing_member.info.instance_id != info.instance_id:
+        if existing_member.info.instance_id != member_info.instance_id:
             raise GroupError(
-                GroupErrorReason.INVALID_REQUEST, f"{info.member_id} must keep its instance id"
+                GroupErrorReason.INVALID_REQUEST,
+                f"{member_info.member_id} must keep its instance id",
             )
     if group is not None and group.members:
         _check_protocols(group, command, existing_member)
@@ -70,9 +73,9 @@ def _check_join_request(command: ClassicJoin) -> None:
 
 def _check_protocols(group: Group, command: ClassicJoin, existing_member: Member | None) -> None:
     if command.protocol_type != group.protocol_type:
-        kind = repr(group.protocol_type) if group.protocol_type else "native or KIP-848"
+        member_kind_text = repr(group.protocol_type) if group.protocol_type else "native or KIP-848"
         raise _inconsistent_protocol_error(
-            f"group {group.name} has {kind} members, which a classic {command.protocol_type!r}"
+            f"group {group.name} has {member_kind_text} members, which a classic {command.protocol_type!r}"
             " member cannot join: stop them first, or use another group"
         )
     other_members = [member for member in group.members.values() if member is not existing_member]
@@ -87,9 +90,13 @@ def _check_protocols(group: Group, command: ClassicJoin, existing_member: Member
 
 def common_protocols(members: Iterable[Member]) -> list[str]:
     """Return the protocols that all the members offer. There must be at least one member."""
-    first_offer, *other_offers = dict.fromkeys(member.protocols for member in members)
+    first_protocol_list, *other_protocol_lists = dict.fromkeys(
+        member.protocols for member in members
+    )
     return [
-        protocol for protocol in first_offer if all(protocol in offer for offer in other_offers)
+        protocol
+        for protocol in first_protocol_list
+        if all(protocol in protocol_list for protocol_list in other_protocol_lists)
     ]
 
 

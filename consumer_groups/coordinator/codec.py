@@ -56,27 +56,27 @@ def decode_record(data: bytes) -> Record:
 
 def encode_snapshot(state: CoordinatorState) -> bytes:
     """Serialize the state of all groups."""
-    message = pb.CoordinatorSnapshot(
+    snapshot_proto = pb.CoordinatorSnapshot(
         format_version=SNAPSHOT_FORMAT_VERSION, epoch_floor=state.epoch_floor
     )
     for _, group in sorted(state.groups.items()):
-        group_to_proto(group, message.groups.add())
-    return message.SerializeToString(deterministic=True)
+        group_to_proto(group, snapshot_proto.groups.add())
+    return snapshot_proto.SerializeToString(deterministic=True)
 
 
 def decode_snapshot(data: bytes) -> CoordinatorState:
     """Rebuild the state from a snapshot. Raises UnreadableGroupState."""
     try:
-        message = pb.CoordinatorSnapshot.FromString(data)
+        snapshot_proto = pb.CoordinatorSnapshot.FromString(data)
     except DecodeError as error:
         raise UnreadableGroupState("a snapshot is not a CoordinatorSnapshot message") from error
-    if message.format_version != SNAPSHOT_FORMAT_VERSION:
+    if snapshot_proto.format_version != SNAPSHOT_FORMAT_VERSION:
         raise UnreadableGroupState(
-            f"a snapshot of groups has format version {message.format_version}, this version"
+            f"a snapshot of groups has format version {snapshot_proto.format_version}, this version"
             f" reads {SNAPSHOT_FORMAT_VERSION}; was the node downgraded?"
         )
     try:
-        groups = [_with_derived_fields(group_from_proto(group)) for group in message.groups]
+        groups = [_with_derived_fields(group_from_proto(group)) for group in snapshot_proto.groups]
     except ValueError as error:
         raise UnreadableGroupState(f"a snapshot of groups is not understood: {error}") from error
     usage_by_creator: dict[str, UsageOfGroupCreator] = {}
@@ -89,7 +89,7 @@ def decode_snapshot(data: bytes) -> CoordinatorState:
         )
     return CoordinatorState(
         GroupsByName.of(groups),
-        Epoch(message.epoch_floor),
+        Epoch(snapshot_proto.epoch_floor),
         sum(usage.commit_count for usage in usage_by_creator.values()),
         sum(usage.classic_bytes for usage in usage_by_creator.values()),
         usage_by_creator,

@@ -19,8 +19,13 @@ from consumer_groups.v1 import coordinator_pb2 as pb
 
 def partitions_to_proto(partitions: Iterable[TopicPartition]) -> Iterator[pb.TopicPartitions]:
     """Encode partitions, which may be given in any order."""
-    for topic_id, run in groupby(sorted(partitions), key=lambda partition: partition[0]):
-        yield pb.TopicPartitions(topic_id=topic_id, partitions=[number for _, number in run])
+    for topic_id, topic_partitions in groupby(
+        sorted(partitions), key=lambda partition: partition[0]
+    ):
+        yield pb.TopicPartitions(
+            topic_id=topic_id,
+            partitions=[partition_number for _, partition_number in topic_partitions],
+        )
 
 
 def partitions_from_proto(messages: Iterable[pb.TopicPartitions]) -> tuple[TopicPartition, ...]:
@@ -39,11 +44,13 @@ def partition_grants_to_proto(
 
     There is one protobuf message per topic and epoch.
     """
-    columns: dict[tuple[TopicId, Epoch], list[PartitionNumber]] = {}
+    partitions_by_topic_and_epoch: dict[tuple[TopicId, Epoch], list[PartitionNumber]] = {}
     for partition, epoch in sorted(epochs_by_partition.items()):
-        columns.setdefault((partition.topic_id, epoch), []).append(partition.partition)
-    for (topic_id, epoch), numbers in sorted(columns.items()):
-        yield pb.GrantedPartitions(topic_id=topic_id, epoch=epoch, partitions=numbers)
+        partitions_by_topic_and_epoch.setdefault((partition.topic_id, epoch), []).append(
+            partition.partition
+        )
+    for (topic_id, epoch), partition_numbers in sorted(partitions_by_topic_and_epoch.items()):
+        yield pb.GrantedPartitions(topic_id=topic_id, epoch=epoch, partitions=partition_numbers)
 
 
 def partition_grants_from_proto(
@@ -59,11 +66,11 @@ def partition_grants_from_proto(
 
 def offsets_to_proto(offsets: Iterable[OffsetToCommit]) -> Iterator[pb.TopicPositions]:
     """Encode the offsets of one commit as protobuf messages. They must be sorted by partition."""
-    for topic_id, run in groupby(offsets, key=lambda offset: offset[0][0]):
-        partitions, offset_values, terms, metadata = zip(*run, strict=True)
+    for topic_id, topic_offsets in groupby(offsets, key=lambda offset: offset[0][0]):
+        partitions, offset_values, terms, metadata = zip(*topic_offsets, strict=True)
         yield pb.TopicPositions(
             topic_id=topic_id,
-            partitions=[number for _, number in partitions],
+            partitions=[partition_number for _, partition_number in partitions],
             offsets=offset_values,
             leader_terms=terms if any(terms) else (),
             metadata=metadata if any(metadata) else (),
@@ -98,12 +105,14 @@ def commits_to_proto(
     There may be very many, so this avoids running Python code per partition.
     """
     for topic_id in sorted(commits):
-        of_topic = commits[topic_id]
-        numbers = sorted(of_topic)
-        offsets, terms, metadata, times_ms = zip(*map(of_topic.__getitem__, numbers), strict=True)
+        commits_by_partition = commits[topic_id]
+        partition_numbers = sorted(commits_by_partition)
+        offsets, terms, metadata, times_ms = zip(
+            *map(commits_by_partition.__getitem__, partition_numbers), strict=True
+        )
         yield pb.TopicPositions(
             topic_id=topic_id,
-            partitions=numbers,
+            partitions=partition_numbers,
             offsets=offsets,
             leader_terms=terms if any(terms) else (),
             metadata=metadata if any(metadata) else (),
@@ -120,16 +129,16 @@ def commits_from_proto(
     """
     commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     for message in messages:
-        size = len(message.partitions)
-        columns = zip(
+        partition_count = len(message.partitions)
+        commit_field_tuples = zip(
             message.offsets,
-            message.leader_terms or (0,) * size,
-            message.metadata or ("",) * size,
+            message.leader_terms or (0,) * partition_count,
+            message.metadata or ("",) * partition_count,
             message.committed_at_ms,
             strict=True,
         )
-        numbers = map(PartitionNumber, message.partitions)
+        partition_numbers = map(PartitionNumber, message.partitions)
         commits[TopicId(message.topic_id)] = dict(
-            zip(numbers, map(Commit._make, columns), strict=True)
+            zip(partition_numbers, map(Commit._make, commit_field_tuples), strict=True)
         )
     return commits

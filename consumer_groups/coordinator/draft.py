@@ -1,8 +1,8 @@
-"""Builds one decision: the records emitted so far, and the group that results from them.
+"""Collects the log records that one command produces for a consumer group, and the resulting group.
 
-A decision is a sequence of steps. For example, it removes a member, bumps the epoch, computes a new
-target, and lets `reconcile` work out the grants and revocations. Each step sees the group as the
-earlier steps left it, because records are applied by the same code that replays them.
+Handling a command is a sequence of steps. For example, it removes a member, bumps the epoch,
+computes a new target, and lets `reconcile` work out the grants and revocations. Each step sees the
+group as the earlier steps left it, because records are applied by the same code that replays them.
 
 Reconciliation is incremental. It examines a member only if its target changed, a partition that it
 waits for became free, it lost a partition, or it joined. No other member can be affected.
@@ -66,7 +66,10 @@ class GroupDecisionDraft:
         self._members_to_reconcile: dict[MemberId, None] = {}
         """The members that may have a partition to be granted or revoked."""
         self._fenced_members: dict[MemberId, None] = {}
-        """The members that lost partitions to fencing, without a revocation."""
+        """The members whose partitions were taken away at once, without being asked to release them.
+
+        That happens when offsets are reset or a topic is deleted.
+        """
         self._freed_partitions: list[TopicPartition] = []
 
     @classmethod
@@ -146,20 +149,20 @@ class GroupDecisionDraft:
         """Run the group's assignor, and record the result as the new target assignment."""
         group = self.group
         members = group.members_in_join_order()
-        name = elected_assignor(member.info.assignor for member in members)
-        target = ASSIGNORS[name].assign(
+        assignor_name = elected_assignor(member.info.assignor for member in members)
+        target_assignment = ASSIGNORS[assignor_name].assign(
             resolve_subscribers(group, members),
-            {topic_id: view.partition_count for topic_id, view in group.topics.items()},
+            {topic_id: topic.partition_count for topic_id, topic in group.topics.items()},
             {member.info.member_id: member.target for member in members},
         )
         self.emit(
             TargetAssigned(
                 group.name,
                 group.epoch,
-                name if members else DEFAULT_ASSIGNOR,
+                assignor_name if members else DEFAULT_ASSIGNOR,
                 tuple(
                     MemberTarget(member_id, partitions)
-                    for member_id, partitions in target.items()
+                    for member_id, partitions in target_assignment.items()
                     if partitions != group.members[member_id].target
                 ),
             )
@@ -197,11 +200,13 @@ class GroupDecisionDraft:
     def _next_member_change(self, group: Group, member: Member) -> MemberReconciled | None:
         """Return the partitions to revoke from or grant to the member now, or None for no change."""
         member_id = member.info.member_id
-        surplus = [
+        partitions_to_revoke = [
             partition for partition in member.owned if group.wanted_by.get(partition) != member_id
         ]
-        if surplus:
-            return MemberReconciled(member_id, member.epoch, revoking=tuple(sorted(surplus)))
+        if partitions_to_revoke:
+            return MemberReconciled(
+                member_id, member.epoch, revoking=tuple(sorted(partitions_to_revoke))
+            )
         if member.revoking:
             return None
         grantable_partitions = tuple(
@@ -231,7 +236,7 @@ class GroupDecisionDraft:
 
 def resolve_subscribers(group: Group, members: Iterable[Member]) -> list[Subscriber]:
     """Return each member with the ids of the existing topics that it subscribes to."""
-    topic_ids_by_name = {view.name: topic_id for topic_id, view in group.topics.items()}
+    topic_ids_by_name = {topic.name: topic_id for topic_id, topic in group.topics.items()}
     topics_by_subscription: dict[Subscription, tuple[TopicId, ...]] = {}
     subscribers = []
     for member in members:
@@ -242,9 +247,11 @@ def resolve_subscribers(group: Group, members: Iterable[Member]) -> list[Subscri
                 topic_ids_by_name[name] for name in subscription.topics if name in topic_ids_by_name
             )
             if subscription.pattern:
-                matches = group.patterns.get(subscription.pattern, ())
+                matching_topic_ids = group.patterns.get(subscription.pattern, ())
                 topic_ids.update(
-                    dict.fromkeys(topic_id for topic_id in matches if topic_id in group.topics)
+                    dict.fromkeys(
+                        topic_id for topic_id in matching_topic_ids if topic_id in group.topics
+                    )
                 )
             topics = topics_by_subscription[subscription] = tuple(sorted(topic_ids))
         subscribers.append(Subscriber(member.info.member_id, topics))
@@ -287,18 +294,18 @@ def require_group(state: CoordinatorState, name: GroupName) -> Group:
 
 
 def require_member(
-    state: CoordinatorState, name: GroupName, member_id: MemberId, *, classic: bool = False
+    state: CoordinatorState, group_name: GroupName, member_id: MemberId, *, classic: bool = False
 ) -> Member:
     """Return a member of the named group, or raise UNKNOWN_MEMBER.
 
     `classic` says whether the member must use Kafka's classic protocol. A member that uses the other
     protocol, or an unknown group, raises the same error.
     """
-    group = state.groups.get(name)
+    group = state.groups.get(group_name)
     member = group.members.get(member_id) if group is not None else None
     if member is None or bool(member.protocols) != classic:
         quoted_member_id = ascii(member_id[:MEMBER_ID_CHARACTERS_MAX])
-        quoted_group_name = ascii(name[:NAME_CHARACTERS_MAX])
+        quoted_group_name = ascii(group_name[:NAME_CHARACTERS_MAX])
         raise GroupError(
             GroupErrorReason.UNKNOWN_MEMBER,
             f"{quoted_member_id} is not a member of group {quoted_group_name}: it left, expired or was replaced, and must"
@@ -308,13 +315,13 @@ def require_member(
     return member
 
 
-def check_member_epoch(name: GroupName, member: Member, epoch: Epoch) -> None:
+def check_member_epoch(group_name: GroupName, member: Member, claimed_epoch: Epoch) -> None:
     """Raise STALE_MEMBER_EPOCH if the member claims a higher epoch than it was ever given."""
     highest_epoch = max(member.epoch, (member.poller or member).epoch)
-    if epoch > highest_epoch:
+    if claimed_epoch > highest_epoch:
         raise GroupError(
             GroupErrorReason.STALE_MEMBER_EPOCH,
-            f"epoch {epoch} of member {member.info.member_id} of group {name} is out of range:"
+            f"epoch {claimed_epoch} of member {member.info.member_id} of group {group_name} is out of range:"
             f" its epoch is {highest_epoch}",
-            {"epoch": str(epoch), "maximum": str(highest_epoch)},
+            {"epoch": str(claimed_epoch), "maximum": str(highest_epoch)},
         )

@@ -3,16 +3,16 @@
 | command | records | refused with |
 |---|---|---|
 | Join | GroupCreated, MemberJoined, TopicsResolved, EpochBumped, TargetAssigned, MembersReconciled | INVALID_*, UNKNOWN_*, STALE_*, INSTANCE_ID_IN_USE, GROUP_FULL, TOO_MANY_* |
-| Poll | those of Join and AcknowledgeRevocation, MemberPolled | as Join |
+| PollingHeartbeat | those of Join and AcknowledgeRevocation, MemberPolled | as Join |
 | AcknowledgeRevocation | MembersReconciled | UNKNOWN_MEMBER, STALE_MEMBER_EPOCH |
 | Leave, ExpireMember | MemberRemoved, EpochBumped, TopicsResolved, TargetAssigned, MembersReconciled | UNKNOWN_MEMBER (Leave) |
 | TopicsChanged | TopicsResolved, PartitionsFenced, OffsetsForgotten, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_GROUP, STALE_CATALOG, TOO_MANY_* |
 | CommitOffsets | OffsetsCommitted | UNKNOWN_MEMBER, STALE_MEMBER_EPOCH, UNKNOWN_TOPIC, OFFSET_OUT_OF_RANGE, METADATA_TOO_LARGE, TOO_MANY_* |
 | BatchedCommits | one OffsetsCommitted for each group | nothing; the response has each commit's refusal |
-| StoreOffsets | GroupCreated, OffsetsCommitted | GROUP_NOT_EMPTY, UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
+| NonMemberCommit | GroupCreated, OffsetsCommitted | GROUP_NOT_EMPTY, UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | ResetOffsets | PartitionsFenced, OffsetsCommitted, EpochBumped, TargetAssigned, MembersReconciled | UNKNOWN_*, STALE_CATALOG, and as CommitOffsets |
 | StageOffsets | GroupCreated, OffsetsStaged | as the commit of its kind of caller |
-| EndStaging | StagingEnded, OffsetsCommitted, OffsetsStaged | nothing |
+| ResolveStagedOffsets | StagingEnded, OffsetsCommitted, OffsetsStaged | nothing |
 | DeleteOffsets, ExpireOffsets | OffsetsForgotten, GroupDeleted | UNKNOWN_GROUP, GROUP_SUBSCRIBED |
 | DeleteGroup | GroupDeleted | UNKNOWN_GROUP, GROUP_NOT_EMPTY |
 | ClassicJoin, ClassicSync, ClassicLeave, ClassicCommit | RebalanceBegan, ProtocolsOffered, GenerationBegan, AssignmentsSent, and some of the above | see `classic` |

@@ -91,32 +91,39 @@ def _decide_rejoin(
 ) -> tuple[list[Record], JoinResult]:
     """Handle a Join by an existing member. There are records only if the member's details changed."""
     draft = GroupDecisionDraft.for_existing_group(state, command.group)
-    info = command.member
+    member_info = command.member
     previous_info = existing_member.info
-    member_id = info.member_id
-    if info.instance_id != previous_info.instance_id:
+    member_id = member_info.member_id
+    if member_info.instance_id != previous_info.instance_id:
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST,
             f"member {member_id} joined with instance id {previous_info.instance_id!a}, and cannot"
-            f" change it to {info.instance_id!a}",
-            {"value": ascii(info.instance_id)},
+            f" change it to {member_info.instance_id!a}",
+            {"value": ascii(member_info.instance_id)},
         )
-    if info != previous_info:
+    if member_info != previous_info:
         if not command.is_polling:
-            check_topics_exist(info.subscription, previous_info.subscription, command.catalog)
+            check_topics_exist(
+                member_info.subscription, previous_info.subscription, command.catalog
+            )
         draft.emit(
             MemberJoined(
-                command.group, info, existing_member.joined_epoch, existing_member.joined_at_ms
+                command.group,
+                member_info,
+                existing_member.joined_epoch,
+                existing_member.joined_at_ms,
             )
         )
         topics_changed = resolve_subscriptions(draft, command.catalog)
-        has_assignor_changed = info.assignor != previous_info.assignor
+        has_assignor_changed = member_info.assignor != previous_info.assignor
         if (
             topics_changed
             or has_assignor_changed
-            or info.subscription != previous_info.subscription
+            or member_info.subscription != previous_info.subscription
         ):
-            draft.bump_epoch(Cause.SUBSCRIPTION_CHANGED, command.now_ms, member_id, info.client_id)
+            draft.bump_epoch(
+                Cause.SUBSCRIPTION_CHANGED, command.now_ms, member_id, member_info.client_id
+            )
             draft.compute_target_assignment()
             draft.reconcile()
     assignment = assignment_of(draft.group, member_id)
@@ -131,50 +138,50 @@ def _find_replaced_static_member(draft: GroupDecisionDraft, command: Join) -> Me
     """
     group = draft.group
     instance_id = command.member.instance_id
-    holder = group.instances.get(instance_id) if instance_id else None
-    if holder is not None:
-        poller = group.members[holder].poller
-        if command.holder_connected or (poller is not None and not poller.away):
+    holder_member_id = group.instances.get(instance_id) if instance_id else None
+    if holder_member_id is not None:
+        polling_state = group.members[holder_member_id].poller
+        if command.holder_connected or (polling_state is not None and not polling_state.away):
             raise GroupError(
                 GroupErrorReason.INSTANCE_ID_IN_USE,
-                f"instance id {instance_id} of group {group.name} is held by member {holder},"
+                f"instance id {instance_id} of group {group.name} is held by member {holder_member_id},"
                 " which is connected: instance ids must differ",
-                {"instance_id": instance_id, "member_id": holder},
+                {"instance_id": instance_id, "member_id": holder_member_id},
             )
-        return group.members[holder]
+        return group.members[holder_member_id]
     check_room_for_member(group)
     return None
 
 
 def _add_member(draft: GroupDecisionDraft, command: Join, replaced_member: Member | None) -> None:
-    info = command.member
+    member_info = command.member
     group = draft.group
     if not command.is_polling:
-        check_topics_exist(info.subscription, Subscription(), command.catalog)
+        check_topics_exist(member_info.subscription, Subscription(), command.catalog)
     epoch = Epoch(group.epoch + 1)
     if replaced_member is None:
-        draft.emit(MemberJoined(group.name, info, epoch, command.now_ms))
+        draft.emit(MemberJoined(group.name, member_info, epoch, command.now_ms))
         cause = Cause.MEMBER_JOINED
-        detail = info.client_id
+        detail = member_info.client_id
     else:
         draft.emit(
             MemberJoined(
                 group.name,
-                info,
+                member_info,
                 replaced_member.joined_epoch,
                 command.now_ms,
                 replaced_member.info.member_id,
             )
         )
         cause = Cause.MEMBER_RETURNED
-        detail = f"instance {info.instance_id}"
+        detail = f"instance {member_info.instance_id}"
     topics_changed = resolve_subscriptions(draft, command.catalog)
-    draft.bump_epoch(cause, command.now_ms, info.member_id, detail)
+    draft.bump_epoch(cause, command.now_ms, member_info.member_id, detail)
     if (
         replaced_member is not None
         and not topics_changed
-        and replaced_member.info.subscription == info.subscription
-        and replaced_member.info.assignor == info.assignor
+        and replaced_member.info.subscription == member_info.subscription
+        and replaced_member.info.assignor == member_info.assignor
     ):
         draft.keep_target_assignment()
     else:
@@ -253,13 +260,16 @@ def decide_topics_changed(
     old_topics = draft.group.topics
     if apply_catalog(draft, command.catalog) and not draft.group.protocol_type:
         new_topics = draft.group.topics
-        names = [
-            view.name
-            for views, other_views in ((new_topics, old_topics), (old_topics, new_topics))
-            for topic_id, view in views.items()
-            if other_views.get(topic_id) != view
+        changed_topic_names = [
+            topic.name
+            for topics_by_id, other_topics_by_id in (
+                (new_topics, old_topics),
+                (old_topics, new_topics),
+            )
+            for topic_id, topic in topics_by_id.items()
+            if other_topics_by_id.get(topic_id) != topic
         ]
-        detail = ", ".join(dict.fromkeys(sorted(names)))
+        detail = ", ".join(dict.fromkeys(sorted(changed_topic_names)))
         draft.bump_epoch(Cause.TOPICS_CHANGED, command.now_ms, detail=detail)
         draft.compute_target_assignment()
         draft.reconcile()
@@ -267,12 +277,14 @@ def decide_topics_changed(
 
 
 def _remove_member(draft: GroupDecisionDraft, member: Member, cause: Cause, now_ms: int) -> None:
-    info = member.info
+    member_info = member.info
     if draft.group.protocol_type:
-        classic.remove_member(draft, info, cause, now_ms)
+        classic.remove_member(draft, member_info, cause, now_ms)
         return
-    draft.emit(MemberRemoved(draft.group.name, info.member_id, now_ms))
-    draft.bump_epoch(cause, now_ms, info.member_id, info.instance_id or info.client_id)
+    draft.emit(MemberRemoved(draft.group.name, member_info.member_id, now_ms))
+    draft.bump_epoch(
+        cause, now_ms, member_info.member_id, member_info.instance_id or member_info.client_id
+    )
     drop_unsubscribed_topics(draft)
     draft.compute_target_assignment()
     draft.reconcile()

@@ -81,14 +81,14 @@ def decide_commit(
     return [record], OffsetsStored(command.group, len(offsets))
 
 
-def _may_commit(member: Member, partition: TopicPartition, epoch: Epoch) -> bool:
+def _may_commit(member: Member, partition: TopicPartition, commit_epoch: Epoch) -> bool:
     grant_epoch = member.owned.get(partition)
     if grant_epoch is None:
         grant_epoch = member.revoking.get(partition)
     if member.poller is not None and grant_epoch is not None:
         # After a reset, the member reads under its old grant until the partition is offered again.
-        return grant_epoch <= member.poller.since.get(partition, NO_EPOCH) <= epoch
-    return grant_epoch is not None and grant_epoch <= epoch
+        return grant_epoch <= member.poller.since.get(partition, NO_EPOCH) <= commit_epoch
+    return grant_epoch is not None and grant_epoch <= commit_epoch
 
 
 def _fenced_commit_error(
@@ -155,9 +155,9 @@ def decide_batched_commits(
             if isinstance(commit, CommitOffsets):
                 records, commit_result = decide_commit(state, commit)
             else:
-                is_current = commit.catalog is command.catalog
+                has_current_catalog = commit.catalog is command.catalog
                 refreshed_commit = (
-                    commit if is_current else replace(commit, catalog=command.catalog)
+                    commit if has_current_catalog else replace(commit, catalog=command.catalog)
                 )
                 records, commit_result = decide_classic_commit(state, refreshed_commit)
         except GroupError as refusal:
@@ -233,8 +233,8 @@ def decide_offset_reset(
     )
     if fenced_partitions:
         draft.emit(PartitionsFenced(command.group, fenced_partitions))
-    version = 0 if draft.group.members else command.catalog.version
-    draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, version))
+    catalog_version = 0 if draft.group.members else command.catalog.version
+    draft.emit(OffsetsCommitted(command.group, command.now_ms, offsets, catalog_version))
     if fenced_partitions or topics_changed:
         detail = f"{len(partitions)} partitions"
         draft.bump_epoch(Cause.OFFSETS_RESET, command.now_ms, detail=detail)
@@ -294,9 +294,9 @@ def decide_expire_offsets(
     if group.members or group.staged or group.empty_since_ms > cutoff_ms:
         return [], OffsetsRemoved(group.name, 0)
     expired_partitions = tuple(
-        TopicPartition(topic_id, PartitionNumber(number))
+        TopicPartition(topic_id, PartitionNumber(partition_number))
         for topic_id in sorted(group.commits)
-        for number, commit in sorted(group.commits[topic_id].items())
+        for partition_number, commit in sorted(group.commits[topic_id].items())
         if commit.committed_at_ms <= cutoff_ms
     )
     if len(expired_partitions) == group.commit_count:

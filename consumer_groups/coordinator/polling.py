@@ -35,8 +35,8 @@ from consumer_groups.records import MemberPolled, Record
 from consumer_groups.responses import PollResult
 from consumer_groups.types import NO_EPOCH, Epoch, Poller
 
-_NEXT_EPOCH = Epoch(-1)
-"""A placeholder for the new epoch, which is not known until the end of the decision."""
+_NEW_EPOCH_PLACEHOLDER = Epoch(-1)
+"""A placeholder for the epoch that a heartbeat will create, which is known only once it is handled."""
 
 
 def decide_polling_heartbeat(
@@ -48,11 +48,11 @@ def decide_polling_heartbeat(
     Raises the errors of a Join. After STALE_MEMBER_EPOCH, the member drops all its partitions and joins
     again.
     """
-    name = command.group
+    group_name = command.group
     member_id = command.member.member_id
-    previous_poller = _validated_polling_state(state, command)
-    join = Join(
-        name,
+    previous_polling_state = _validated_polling_state(state, command)
+    join_command = Join(
+        group_name,
         command.member,
         command.catalog,
         command.now_ms,
@@ -60,111 +60,125 @@ def decide_polling_heartbeat(
         is_polling=True,
         user=command.user,
     )
-    records, _ = membership.decide_join(state, join)
+    records, _ = membership.decide_join(state, join_command)
     state = replay_all(state, records)
-    member = state.groups[name].members[member_id]
-    poller = _apply_reported_partitions(previous_poller, command)
+    member = state.groups[group_name].members[member_id]
+    polling_state = _apply_reported_partitions(previous_polling_state, command)
     if released_partitions := tuple(
-        partition for partition in member.revoking if not poller.may_read(partition)
+        partition for partition in member.revoking if not polling_state.may_read(partition)
     ):
-        acknowledgement = AcknowledgeRevocation(name, member_id, member.epoch, released_partitions)
+        acknowledgement = AcknowledgeRevocation(
+            group_name, member_id, member.epoch, released_partitions
+        )
         release_records, _ = membership.decide_acknowledgement(state, acknowledgement)
         state = replay_all(state, release_records)
         records = records + release_records
-    group = state.groups[name]
+    group = state.groups[group_name]
     member = group.members[member_id]
-    if not poller.away:
-        _check_offered_topics_exist(group, member, poller)
-        poller = _withdraw_or_offer_partitions(member, poller)
-    if records or poller != previous_poller:
-        poller = _with_new_epoch(poller, Epoch(group.epoch + 1), command.member_epoch)
-        records.append(MemberPolled(name, member_id, poller))
-    is_settled = member.is_stable and not poller.offered and not poller.withdrawn
-    assigned_partitions = tuple(sorted((*poller.offered, *poller.taken)))
-    return records, PollResult(poller.epoch, assigned_partitions, is_settled, len(group.members))
+    if not polling_state.away:
+        _check_offered_topics_exist(group, member, polling_state)
+        polling_state = _withdraw_or_offer_partitions(member, polling_state)
+    if records or polling_state != previous_polling_state:
+        polling_state = _with_new_epoch(polling_state, Epoch(group.epoch + 1), command.member_epoch)
+        records.append(MemberPolled(group_name, member_id, polling_state))
+    is_settled = member.is_stable and not polling_state.offered and not polling_state.withdrawn
+    assigned_partitions = tuple(sorted((*polling_state.offered, *polling_state.taken)))
+    return records, PollResult(
+        polling_state.epoch, assigned_partitions, is_settled, len(group.members)
+    )
 
 
 def _validated_polling_state(state: CoordinatorState, command: PollingHeartbeat) -> Poller:
-    """Validate a KIP-848 heartbeat's epoch, and return the member's `Poller`, or a new one at a join."""
-    name = command.group
+    """Validate the epoch in a KIP-848 consumer's heartbeat, and return the member's polling state.
+
+    That state tracks the partitions that were sent to the member. It is empty for a new member.
+    """
+    group_name = command.group
     member_id = command.member.member_id
-    epoch = command.member_epoch
-    group = state.groups.get(name)
+    reported_epoch = command.member_epoch
+    group = state.groups.get(group_name)
     if (
-        epoch == NO_EPOCH
+        reported_epoch == NO_EPOCH
         and not command.is_leaving_temporarily
         and (group is None or member_id not in group.members)
     ):
         return Poller()
-    poller = require_member(state, name, member_id).poller
-    if poller is None:
+    polling_state = require_member(state, group_name, member_id).poller
+    if polling_state is None:
         raise GroupError(
             GroupErrorReason.INVALID_REQUEST,
-            f"member id {member_id} of group {name} is that of a native consumer: choose another",
+            f"member id {member_id} of group {group_name} is that of a native consumer: choose another",
         )
-    if epoch != NO_EPOCH and not poller.oldest_epoch <= epoch <= poller.epoch:
+    if (
+        reported_epoch != NO_EPOCH
+        and not polling_state.oldest_epoch <= reported_epoch <= polling_state.epoch
+    ):
         raise GroupError(
             GroupErrorReason.STALE_MEMBER_EPOCH,
-            f"epoch {epoch} of member {member_id} of group {name} is out of range:"
-            f" {poller.oldest_epoch} to {poller.epoch}; it must join again",
+            f"epoch {reported_epoch} of member {member_id} of group {group_name} is out of range:"
+            f" {polling_state.oldest_epoch} to {polling_state.epoch}; it must join again",
         )
-    if command.filled_in_at_epoch not in (NO_EPOCH, poller.epoch):
+    if command.filled_in_at_epoch not in (NO_EPOCH, polling_state.epoch):
         raise GroupError(
             GroupErrorReason.STALE_CATALOG,
-            f"another heartbeat of member {member_id} of group {name} was processed first: send it again",
+            f"another heartbeat of member {member_id} of group {group_name} was processed first: send it again",
         )
-    return poller
+    return polling_state
 
 
-def _apply_reported_partitions(poller: Poller, command: PollingHeartbeat) -> Poller:
+def _apply_reported_partitions(polling_state: Poller, command: PollingHeartbeat) -> Poller:
     """Return the member's polling state, updated for the partitions that its heartbeat says it owns."""
-    epoch = command.member_epoch
+    reported_epoch = command.member_epoch
     reported_partitions = command.owned
     if command.is_leaving_temporarily:
-        return poller if poller.away else Poller(poller.subscription, away=True)
-    if epoch == NO_EPOCH:
+        return (
+            polling_state if polling_state.away else Poller(polling_state.subscription, away=True)
+        )
+    if reported_epoch == NO_EPOCH:
         # This may be a delayed duplicate of an earlier request, so the member may still be reading.
-        sent_partitions = (*poller.offered, *poller.taken, *poller.withdrawn)
-        return Poller(command.subscription, withdrawn=dict.fromkeys(sent_partitions, _NEXT_EPOCH))
-    offered_partitions = dict(poller.offered)
-    confirmed_partitions = dict(poller.taken)
-    first_sent_epochs = dict(poller.since)
+        sent_partitions = (*polling_state.offered, *polling_state.taken, *polling_state.withdrawn)
+        return Poller(
+            command.subscription, withdrawn=dict.fromkeys(sent_partitions, _NEW_EPOCH_PLACEHOLDER)
+        )
+    offered_partitions = dict(polling_state.offered)
+    confirmed_partitions = dict(polling_state.taken)
+    first_sent_epochs = dict(polling_state.since)
     if reported_partitions is not None:
-        for partition, change_epoch in poller.offered.items():
-            if change_epoch <= epoch and partition in reported_partitions:
+        for partition, change_epoch in polling_state.offered.items():
+            if change_epoch <= reported_epoch and partition in reported_partitions:
                 del offered_partitions[partition]
-                confirmed_partitions[partition] = _NEXT_EPOCH
-        for partition, change_epoch in poller.taken.items():
-            if change_epoch <= epoch and partition not in reported_partitions:
+                confirmed_partitions[partition] = _NEW_EPOCH_PLACEHOLDER
+        for partition, change_epoch in polling_state.taken.items():
+            if change_epoch <= reported_epoch and partition not in reported_partitions:
                 del confirmed_partitions[partition]
-                offered_partitions[partition] = _NEXT_EPOCH
-        for partition, change_epoch in poller.withdrawn.items():
-            if change_epoch <= epoch and partition not in reported_partitions:
+                offered_partitions[partition] = _NEW_EPOCH_PLACEHOLDER
+        for partition, change_epoch in polling_state.withdrawn.items():
+            if change_epoch <= reported_epoch and partition not in reported_partitions:
                 first_sent_epochs.pop(partition, None)
     return replace(
-        poller,
+        polling_state,
         subscription=command.subscription,
         since=first_sent_epochs,
         offered=offered_partitions,
         taken=confirmed_partitions,
         withdrawn={
             partition: change_epoch
-            for partition, change_epoch in poller.withdrawn.items()
+            for partition, change_epoch in polling_state.withdrawn.items()
             if partition in first_sent_epochs
         },
     )
 
 
-def _check_offered_topics_exist(group: Group, member: Member, poller: Poller) -> None:
+def _check_offered_topics_exist(group: Group, member: Member, polling_state: Poller) -> None:
     """Raise STALE_MEMBER_EPOCH if the member has yet to confirm a partition of a topic that is gone.
 
     The topic was deleted or unsubscribed. The client no longer looks it up, so it might never confirm
     the partition.
     """
-    names = set(member.info.subscription.topics)
-    for partition in poller.offered:
-        view = group.topics.get(partition.topic_id)
-        if view is None or view.name not in names:
+    subscribed_topic_names = set(member.info.subscription.topics)
+    for partition in polling_state.offered:
+        topic = group.topics.get(partition.topic_id)
+        if topic is None or topic.name not in subscribed_topic_names:
             raise GroupError(
                 GroupErrorReason.STALE_MEMBER_EPOCH,
                 f"member {member.info.member_id} of group {group.name} lost topic"
@@ -172,7 +186,7 @@ def _check_offered_topics_exist(group: Group, member: Member, poller: Poller) ->
             )
 
 
-def _withdraw_or_offer_partitions(member: Member, poller: Poller) -> Poller:
+def _withdraw_or_offer_partitions(member: Member, polling_state: Poller) -> Poller:
     """Return the member's polling state, updated for the partitions that the group now gives it.
 
     Partitions that the member has lost are withdrawn first. New ones are offered only when the member
@@ -180,48 +194,58 @@ def _withdraw_or_offer_partitions(member: Member, poller: Poller) -> Poller:
     """
     grant_epochs = member.owned
     lost_partitions = {
-        partition: _NEXT_EPOCH
-        for partition in poller.taken
-        if partition not in grant_epochs or grant_epochs[partition] > poller.since[partition]
+        partition: _NEW_EPOCH_PLACEHOLDER
+        for partition in polling_state.taken
+        if partition not in grant_epochs or grant_epochs[partition] > polling_state.since[partition]
     }
-    if lost_partitions or poller.withdrawn:
+    if lost_partitions or polling_state.withdrawn:
         confirmed_partitions = {
             partition: change_epoch
-            for partition, change_epoch in poller.taken.items()
+            for partition, change_epoch in polling_state.taken.items()
             if partition not in lost_partitions
         }
         return replace(
-            poller, taken=confirmed_partitions, withdrawn={**poller.withdrawn, **lost_partitions}
+            polling_state,
+            taken=confirmed_partitions,
+            withdrawn={**polling_state.withdrawn, **lost_partitions},
         )
     new_partitions = {
-        partition: _NEXT_EPOCH for partition in grant_epochs if partition not in poller.since
+        partition: _NEW_EPOCH_PLACEHOLDER
+        for partition in grant_epochs
+        if partition not in polling_state.since
     }
     return replace(
-        poller,
-        offered={**poller.offered, **new_partitions},
-        since={**poller.since, **new_partitions},
+        polling_state,
+        offered={**polling_state.offered, **new_partitions},
+        since={**polling_state.since, **new_partitions},
     )
 
 
-def _with_new_epoch(poller: Poller, epoch: Epoch, reported_epoch: Epoch) -> Poller:
-    """Return the member's polling state at `epoch`, which also replaces each `_NEXT_EPOCH` placeholder.
+def _with_new_epoch(polling_state: Poller, epoch: Epoch, reported_epoch: Epoch) -> Poller:
+    """Return a KIP-848 member's polling state, advanced to the new member epoch `epoch`.
 
-    `reported_epoch` is the epoch in the member's heartbeat, and becomes the oldest valid one. It is 0 if
-    the member has rejoined or has left temporarily, which invalidates all its earlier epochs.
+    Partitions that this heartbeat changed carry the placeholder `_NEW_EPOCH_PLACEHOLDER`, and now get `epoch`.
+    `reported_epoch` is the epoch in the member's heartbeat, and becomes the oldest valid one. It is 0
+    if the member has rejoined or has left temporarily, which invalidates all its earlier epochs.
     """
     first_sent_epochs, offered_partitions, confirmed_partitions, withdrawn_partitions = (
         {
-            partition: epoch if change_epoch == _NEXT_EPOCH else change_epoch
+            partition: epoch if change_epoch == _NEW_EPOCH_PLACEHOLDER else change_epoch
             for partition, change_epoch in epochs_by_partition.items()
         }
-        for epochs_by_partition in (poller.since, poller.offered, poller.taken, poller.withdrawn)
+        for epochs_by_partition in (
+            polling_state.since,
+            polling_state.offered,
+            polling_state.taken,
+            polling_state.withdrawn,
+        )
     )
     oldest_epoch = reported_epoch or epoch
     return Poller(
-        poller.subscription,
+        polling_state.subscription,
         epoch,
         oldest_epoch,
-        poller.away,
+        polling_state.away,
         first_sent_epochs,
         offered_partitions,
         confirmed_partitions,

@@ -37,9 +37,12 @@ class MemberPhase(Enum):
     """
 
     STABLE = 1
-    """The member owns its target."""
+    """The member owns exactly the partitions that the target assignment gives it."""
     REVOKING = 2
-    """The member must release partitions before it gets others, or its classic group awaits it."""
+    """The member must release partitions before it gets others.
+
+    In Kafka's classic protocol, it means that the rebalance waits for this member's request.
+    """
     WAITING = 3
     """Other members have yet to release partitions of this member's target."""
 
@@ -114,7 +117,7 @@ class GroupListing:
 
 def check_heartbeat(
     state: CoordinatorState,
-    name: GroupName,
+    group_name: GroupName,
     member_id: MemberId,
     member_epoch: Epoch,
     assigned_count: int,
@@ -127,18 +130,18 @@ def check_heartbeat(
 
     Raises UNKNOWN_MEMBER or STALE_MEMBER_EPOCH.
     """
-    member = require_member(state, name, member_id)
-    check_member_epoch(name, member, member_epoch)
+    member = require_member(state, group_name, member_id)
+    check_member_epoch(group_name, member, member_epoch)
     has_seen_assignment = member_epoch == member.epoch and assigned_count == len(member.owned)
     return HeartbeatResult(member.epoch, has_seen_assignment and not member.revoking)
 
 
 def current_assignment(
-    state: CoordinatorState, name: GroupName, member_id: MemberId
+    state: CoordinatorState, group_name: GroupName, member_id: MemberId
 ) -> MemberAssignment:
     """Return the member's current assignment. Raises UNKNOWN_MEMBER."""
-    require_member(state, name, member_id)
-    return assignment_of(state.groups[name], member_id)
+    require_member(state, group_name, member_id)
+    return assignment_of(state.groups[group_name], member_id)
 
 
 def committed_offsets(
@@ -196,8 +199,8 @@ def group_phase(group: Group) -> GroupPhase:
     """Return the phase of a group."""
     if not group.members:
         return GroupPhase.EMPTY
-    stable = all(member.is_stable for member in group.members.values())
-    return GroupPhase.STABLE if stable else GroupPhase.RECONCILING
+    is_stable = all(member.is_stable for member in group.members.values())
+    return GroupPhase.STABLE if is_stable else GroupPhase.RECONCILING
 
 
 def unowned_partitions(group: Group) -> tuple[TopicPartition, ...]:
@@ -209,7 +212,7 @@ def unowned_partitions(group: Group) -> tuple[TopicPartition, ...]:
     if group.protocol_type:
         return ()
     owned_count = sum(partition.topic_id in group.topics for partition in group.owners)
-    if owned_count == sum(view.partition_count for view in group.topics.values()):
+    if owned_count == sum(topic.partition_count for topic in group.topics.values()):
         return ()
     return tuple(
         partition
@@ -313,9 +316,9 @@ def groups_to_refresh(
     )
 
 
-def _pattern_matches_any(text: str, names: Iterable[str]) -> bool:
-    pattern = compile_pattern(text)
-    return any(pattern.matches(name) for name in names)
+def _pattern_matches_any(pattern_text: str, topic_names: Iterable[str]) -> bool:
+    pattern = compile_pattern(pattern_text)
+    return any(pattern.matches(name) for name in topic_names)
 
 
 def _is_affected_by_topic_change(
@@ -338,6 +341,6 @@ def _is_affected_by_topic_change(
 
 def _iterate_commits(group: Group) -> Iterator[tuple[TopicPartition, Commit]]:
     for topic_id in sorted(group.commits):
-        for number, commit in sorted(group.commits[topic_id].items()):
+        for partition_number, commit in sorted(group.commits[topic_id].items()):
             if not commit.negative_offset:
-                yield TopicPartition(topic_id, number), commit
+                yield TopicPartition(topic_id, partition_number), commit

@@ -87,21 +87,21 @@ def replay_all(state: CoordinatorState, records: Iterable[Record]) -> Coordinato
 
     For consecutive offset commits, each group's offsets are copied only once.
     """
-    commits: dict[GroupName, list[OffsetsCommitted]] = {}
+    commit_records_by_group: dict[GroupName, list[OffsetsCommitted]] = {}
     for record in records:
         if isinstance(record, OffsetsCommitted):
-            commits.setdefault(record.group, []).append(record)
+            commit_records_by_group.setdefault(record.group, []).append(record)
         else:
-            state = replay(_apply_commits_to_groups(state, commits), record)
-            commits = {}
-    return _apply_commits_to_groups(state, commits)
+            state = replay(_apply_commits_to_groups(state, commit_records_by_group), record)
+            commit_records_by_group = {}
+    return _apply_commits_to_groups(state, commit_records_by_group)
 
 
 def _apply_commits_to_groups(
-    state: CoordinatorState, commits: dict[GroupName, list[OffsetsCommitted]]
+    state: CoordinatorState, commit_records_by_group: dict[GroupName, list[OffsetsCommitted]]
 ) -> CoordinatorState:
-    for name, records in commits.items():
-        if (group := state.groups.get(name)) is not None:
+    for group_name, records in commit_records_by_group.items():
+        if (group := state.groups.get(group_name)) is not None:
             state = _with_group_replaced(state, group, _apply_commits(group, records))
     return state
 
@@ -238,33 +238,33 @@ def _apply_classic_record(
 
 
 def _apply_member_joined(group: Group, record: MemberJoined) -> Group:
-    info = record.member
-    existing_member = group.members.get(info.member_id)
+    member_info = record.member
+    existing_member = group.members.get(member_info.member_id)
     if not group.members:
         group = replace(group, protocol_type="")
     elif group.protocol_type and record.replaces:
         existing_member = group.members.get(record.replaces)
         if group.leader == record.replaces:
-            group = replace(group, leader=info.member_id)
+            group = replace(group, leader=member_info.member_id)
     target: tuple[TopicPartition, ...] = ()
     if record.replaces and record.replaces in group.members:
         target = group.members[record.replaces].target
         group = _without_member(group, record.replaces, record.joined_at_ms)
     if existing_member is not None:
-        member = replace(existing_member, info=info)
+        member = replace(existing_member, info=member_info)
     else:
-        member = Member(info, record.joined_epoch, record.joined_at_ms, target=target)
+        member = Member(member_info, record.joined_epoch, record.joined_at_ms, target=target)
     instances = group.instances
-    if info.instance_id:
-        instances = {**instances, info.instance_id: info.member_id}
-    wanted_by = group.wanted_by
+    if member_info.instance_id:
+        instances = {**instances, member_info.instance_id: member_info.member_id}
+    target_owners = group.wanted_by
     if target:
-        wanted_by = {**wanted_by, **dict.fromkeys(target, info.member_id)}
+        target_owners = {**target_owners, **dict.fromkeys(target, member_info.member_id)}
     return replace(
         group,
-        members={**group.members, info.member_id: member},
+        members={**group.members, member_info.member_id: member},
         instances=instances,
-        wanted_by=wanted_by,
+        wanted_by=target_owners,
         empty_since_ms=0,
     )
 
@@ -288,12 +288,12 @@ def _without_member(group: Group, member_id: MemberId, at_ms: int) -> Group:
         if other_id != member_id
     }
     owners = dict(group.owners)
-    wanted_by = dict(group.wanted_by)
+    target_owners = dict(group.wanted_by)
     for partition in (*member.owned, *member.revoking):
         owners.pop(partition, None)
     for partition in member.target:
-        if wanted_by.get(partition) == member_id:
-            del wanted_by[partition]
+        if target_owners.get(partition) == member_id:
+            del target_owners[partition]
     instances = group.instances
     if instances.get(member.info.instance_id) == member_id:
         instances = {
@@ -306,29 +306,29 @@ def _without_member(group: Group, member_id: MemberId, at_ms: int) -> Group:
         members=members,
         instances=instances,
         owners=owners,
-        wanted_by=wanted_by,
+        wanted_by=target_owners,
         empty_since_ms=0 if members else at_ms,
     )
 
 
 def _apply_target_assigned(group: Group, record: TargetAssigned) -> Group:
     members = dict(group.members)
-    wanted_by = dict(group.wanted_by)
+    target_owners = dict(group.wanted_by)
     for change in record.changes:
         for partition in members[change.member_id].target if change.member_id in members else ():
-            if wanted_by.get(partition) == change.member_id:
-                del wanted_by[partition]
+            if target_owners.get(partition) == change.member_id:
+                del target_owners[partition]
     for change in record.changes:
         member = members.get(change.member_id)
         if member is not None:
             members[change.member_id] = replace(member, target=change.partitions)
-            wanted_by.update(dict.fromkeys(change.partitions, change.member_id))
+            target_owners.update(dict.fromkeys(change.partitions, change.member_id))
     return replace(
         group,
         target_epoch=record.epoch,
         assignor=record.assignor,
         members=members,
-        wanted_by=wanted_by,
+        wanted_by=target_owners,
     )
 
 
@@ -386,20 +386,20 @@ def _apply_partitions_fenced(group: Group, partitions: tuple[TopicPartition, ...
 def _apply_commits(group: Group, records: Iterable[OffsetsCommitted]) -> Group:
     updated_commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     commit_count = group.commit_count
-    version = group.catalog_version
+    catalog_version = group.catalog_version
     for record in records:
-        version = max(version, record.catalog_version)
-        for (topic_id, number), offset, leader_term, metadata in record.offsets:
+        catalog_version = max(catalog_version, record.catalog_version)
+        for (topic_id, partition_number), offset, leader_term, metadata in record.offsets:
             commits = updated_commits.get(topic_id)
             if commits is None:
                 commits = updated_commits[topic_id] = dict(group.commits.get(topic_id, {}))
-            commit_count += number not in commits
-            commits[number] = Commit(offset, leader_term, metadata, record.at_ms)
+            commit_count += partition_number not in commits
+            commits[partition_number] = Commit(offset, leader_term, metadata, record.at_ms)
     return replace(
         group,
         commits={**group.commits, **updated_commits},
         commit_count=commit_count,
-        catalog_version=version,
+        catalog_version=catalog_version,
     )
 
 
@@ -407,10 +407,10 @@ def _apply_offsets_forgotten(group: Group, record: OffsetsForgotten) -> Group:
     commits = dict(group.commits)
     updated_commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     commit_count = group.commit_count
-    for topic_id, number in record.partitions:
+    for topic_id, partition_number in record.partitions:
         if topic_id not in updated_commits:
             updated_commits[topic_id] = dict(commits.get(topic_id, {}))
-        commit_count -= updated_commits[topic_id].pop(number, None) is not None
+        commit_count -= updated_commits[topic_id].pop(partition_number, None) is not None
     for topic_id, remaining_commits in updated_commits.items():
         if remaining_commits:
             commits[topic_id] = remaining_commits

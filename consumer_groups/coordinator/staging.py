@@ -47,30 +47,34 @@ def decide_stage_offsets(
 
     Raises the errors of `decide_commit`, `decide_classic_commit` and `decide_non_member_commit`.
     """
-    name, member_id, _, epoch = caller = command.caller
-    check_group_name(name)
+    group_name, member_id, _, epoch = caller = command.caller
+    check_group_name(group_name)
     offsets = validate_and_sort_offsets(command.offsets)
     draft = GroupDecisionDraft.for_new_or_existing_group(
-        state, name, command.now_ms, command.catalog, command.user
+        state, group_name, command.now_ms, command.catalog, command.user
     )
     if draft.group.protocol_type and (member_id or epoch >= 0):
         require_current_generation(state, caller)
     elif member_id or epoch >= 0:
-        decide_commit(state, CommitOffsets(name, member_id, Epoch(epoch), offsets, command.now_ms))
+        decide_commit(
+            state, CommitOffsets(group_name, member_id, Epoch(epoch), offsets, command.now_ms)
+        )
     check_catalog_not_stale(draft.group, command.catalog)
     check_partitions_exist([partition for partition, *_ in offsets], command.catalog)
     latest_offsets = {offset.partition: offset for offset in offsets}
-    rank = 1 + max(
+    arrival_rank = 1 + max(
         (max(staged_offsets.ranks, default=0) for staged_offsets in draft.group.staged), default=0
     )
-    ranks = dict.fromkeys(latest_offsets, rank)
+    arrival_ranks_by_partition = dict.fromkeys(latest_offsets, arrival_rank)
     if (
         previously_staged := _staged_offsets_of_producer(draft.group, command.producer_id)
     ) and previously_staged.serial == command.serial:
         latest_offsets = {
             offset.partition: offset for offset in previously_staged.offsets
         } | latest_offsets
-        ranks = _arrival_order_by_partition(previously_staged) | ranks
+        arrival_ranks_by_partition = (
+            _arrival_order_by_partition(previously_staged) | arrival_ranks_by_partition
+        )
     merged_offsets = tuple(sorted(latest_offsets.values()))
     check_committed_offset_limit(state, draft.group, merged_offsets)
     other_offset_count = sum(
@@ -81,7 +85,7 @@ def decide_stage_offsets(
     if other_offset_count + len(merged_offsets) > STAGED_OFFSETS_MAX:
         raise GroupError(
             GroupErrorReason.TOO_MANY_COMMITS,
-            f"group {name} would have {other_offset_count + len(merged_offsets)} offsets in open transactions, and at"
+            f"group {group_name} would have {other_offset_count + len(merged_offsets)} offsets in open transactions, and at"
             f" most {STAGED_OFFSETS_MAX} are allowed",
             {
                 "value": str(other_offset_count + len(merged_offsets)),
@@ -95,10 +99,10 @@ def decide_stage_offsets(
         command.catalog.version,
         command.transactional_id,
         command.now_ms,
-        tuple(ranks[offset.partition] for offset in merged_offsets),
+        tuple(arrival_ranks_by_partition[offset.partition] for offset in merged_offsets),
     )
-    draft.emit(OffsetsStaged(name, new_staged_offsets))
-    return draft.records, OffsetsStored(name, len(offsets))
+    draft.emit(OffsetsStaged(group_name, new_staged_offsets))
+    return draft.records, OffsetsStored(group_name, len(offsets))
 
 
 def decide_resolve_staged_offsets(
@@ -141,23 +145,28 @@ def supersede_staged_offsets(
     for record in decision[0]:
         group = state.groups.get(record.group)
         if group is not None and group.staged and isinstance(record, OffsetsCommitted):
-            ranks = {offset.partition: inf for offset in record.offsets}
-            records = [*records, *_drop_superseded_staged_offsets(group, ranks)]
+            arrival_ranks_by_partition = {offset.partition: inf for offset in record.offsets}
+            records = [
+                *records,
+                *_drop_superseded_staged_offsets(group, arrival_ranks_by_partition),
+            ]
     return records, response
 
 
 def _drop_superseded_staged_offsets(
-    group: Group, ranks: Mapping[TopicPartition, float]
+    group: Group, committed_ranks_by_partition: Mapping[TopicPartition, float]
 ) -> Iterator[Record]:
-    """Yield records that remove pending transactional offsets that arrived before a committed one.
+    """Yield records that remove the pending offsets of transactions that a later commit overrides.
 
-    A rank is an offset's place in the order of arrival. `ranks` has the committed rank by partition.
+    Each pending offset has a rank, which is its place in the order of arrival. `committed_ranks_by_partition` has, by
+    partition, the rank of the offset that was just committed. Pending offsets with a lower rank are
+    removed.
     """
     for staged_offsets in group.staged:
         remaining_ranks = {
-            partition: rank
-            for partition, rank in _arrival_order_by_partition(staged_offsets).items()
-            if rank >= ranks.get(partition, 0)
+            partition: arrival_rank
+            for partition, arrival_rank in _arrival_order_by_partition(staged_offsets).items()
+            if arrival_rank >= committed_ranks_by_partition.get(partition, 0)
         }
         if not remaining_ranks:
             yield StagingEnded(group.name, staged_offsets.producer_id)
@@ -172,9 +181,10 @@ def _drop_superseded_staged_offsets(
 
 
 def _arrival_order_by_partition(staged_offsets: StagedOffsets) -> dict[TopicPartition, int]:
-    ranks = staged_offsets.ranks or (0,) * len(staged_offsets.offsets)
+    arrival_ranks = staged_offsets.ranks or (0,) * len(staged_offsets.offsets)
     return {
-        offset.partition: rank for offset, rank in zip(staged_offsets.offsets, ranks, strict=True)
+        offset.partition: arrival_rank
+        for offset, arrival_rank in zip(staged_offsets.offsets, arrival_ranks, strict=True)
     }
 
 

@@ -54,7 +54,10 @@ class Member:
 
     info: MemberInfo
     joined_epoch: Epoch
-    """The epoch that determines the member's position in the join order."""
+    """The group epoch at which the member joined, by which members are sorted into their join order.
+
+    A static member that returns inherits the value from its predecessor.
+    """
     joined_at_ms: int
     epoch: Epoch = NO_EPOCH
     """The member epoch, at which its partitions last changed by a grant or the end of a revocation."""
@@ -65,7 +68,10 @@ class Member:
     revoking: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
     """The partitions that the member was asked to release, and for which it may still commit."""
     poller: Poller | None = None
-    """The state of a member that polls, or None for a member that has a stream."""
+    """Which partitions a Kafka KIP-848 consumer, which polls, has been sent and has confirmed.
+
+    It is None for any other member.
+    """
     protocols: tuple[str, ...] = ()
     """The protocols that a classic member offers. It is empty for other members.
 
@@ -75,7 +81,10 @@ class Member:
     assignment: bytes = b""
     assigned: tuple[TopicPartition, ...] = ()
     awaited: bool = False
-    """Whether the classic group waits for this member to join or, as its leader, to assign."""
+    """Whether a rebalance of Kafka's classic protocol waits for this member.
+
+    It waits either for the member's JoinGroup or, if the member is the leader, for its SyncGroup.
+    """
 
     def metadata_for_protocol(self, protocol: str) -> bytes:
         """Return the metadata that this classic member sent in JoinGroup for the given protocol."""
@@ -125,9 +134,10 @@ class Group:
     empty_since_ms: int = 0
     """When the last member left or the group was created. It is 0 while the group has members."""
     younger_from: PartitionSerial = NO_SERIAL
-    """The first partition serial that was created after the group.
+    """The lowest creation number (`PartitionSerial`) of any partition that is newer than the group.
 
-    It is 0 if an older version created the group and its topics have not been resolved since.
+    Without a committed offset, such partitions are read from their start. It is 0 if an older version
+    created the group and its topics have not been resolved since.
     """
     protocol_type: str = ""
     """The protocol type of a classic group, or empty for any other group.
@@ -182,8 +192,8 @@ class Group:
 
     def is_newer_than_group(self, partition: TopicPartition) -> bool:
         """Return whether the partition is of a subscribed topic and was created after the group."""
-        view = self.topics.get(partition[0])
-        return view is not None and partition[1] >= view.partition_count - view.younger_count
+        topic = self.topics.get(partition[0])
+        return topic is not None and partition[1] >= topic.partition_count - topic.younger_count
 
     def members_in_join_order(self) -> list[Member]:
         """Return the members in the order in which they joined."""
@@ -247,7 +257,10 @@ def _bucket_index(name: GroupName) -> int:
 
 
 class UsageOfGroupCreator(NamedTuple):
-    """One user's usage of the coordinator's limits on groups, offsets and bytes."""
+    """How many groups one user has created, and how many offsets and metadata bytes those groups hold.
+
+    These amounts count against the user's share of the coordinator's limits.
+    """
 
     groups: int = 0
     commit_count: int = 0
@@ -280,7 +293,7 @@ class CoordinatorState:
     commit_count: int = 0
     """The number of committed offsets of all groups."""
     classic_bytes: int = 0
-    """The sum of `Group.classic_bytes` over all groups."""
+    """The total size of the members' metadata and assignments in all groups of Kafka's classic protocol."""
     usage_by_creator: Mapping[str, UsageOfGroupCreator] = field(default_factory=dict)
     """How much of the limits the groups of each creator use."""
 

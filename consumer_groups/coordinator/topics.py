@@ -72,7 +72,7 @@ def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> b
         first_newer_serial = _infer_first_newer_partition(draft.group, catalog)
         draft.emit(GroupCreated(draft.group.name, draft.group.epoch, 0, first_newer_serial))
     group = draft.group
-    names, patterns = _subscribed_names_and_patterns(group)
+    topic_names, patterns = _subscribed_names_and_patterns(group)
     if len(patterns) > PATTERNS_PER_GROUP_MAX:
         raise GroupError(
             GroupErrorReason.TOO_MANY_PATTERNS,
@@ -81,41 +81,55 @@ def resolve_subscriptions(draft: GroupDecisionDraft, catalog: TopicCatalog) -> b
             {"value": str(len(patterns)), "maximum": str(PATTERNS_PER_GROUP_MAX)},
         )
     is_same_version = catalog.version == group.catalog_version
-    matches = {
+    topic_ids_by_pattern = {
         pattern: group.patterns[pattern]
         if is_same_version and pattern in group.patterns
         else _matching_topic_ids(pattern, catalog)
         for pattern in patterns
     }
     subscribed_topic_ids = {
-        catalog.by_name[name].topic_id: None for name in names if name in catalog.by_name
+        catalog.by_name[name].topic_id: None for name in topic_names if name in catalog.by_name
     }
-    for ids in matches.values():
-        subscribed_topic_ids.update(dict.fromkeys(ids))
-    views = {
+    for matching_topic_ids in topic_ids_by_pattern.values():
+        subscribed_topic_ids.update(dict.fromkeys(matching_topic_ids))
+    topics_by_id = {
         topic_id: _topic_view_for_group(group, catalog, topic_id)
         for topic_id in subscribed_topic_ids
     }
-    _check_subscription_limits(group, views)
-    topics_changed = views != group.topics
-    if topics_changed or matches != group.patterns or (patterns and not is_same_version):
-        draft.emit(_topics_resolved_record(group, catalog.version, views, matches))
+    _check_subscription_limits(group, topics_by_id)
+    topics_changed = topics_by_id != group.topics
+    if (
+        topics_changed
+        or topic_ids_by_pattern != group.patterns
+        or (patterns and not is_same_version)
+    ):
+        draft.emit(
+            _topics_resolved_record(group, catalog.version, topics_by_id, topic_ids_by_pattern)
+        )
     return topics_changed
 
 
 def drop_unsubscribed_topics(draft: GroupDecisionDraft) -> None:
     """Drop the topics and patterns that no member subscribes to any longer."""
     group = draft.group
-    names, patterns = _subscribed_names_and_patterns(group)
-    matches = {pattern: ids for pattern, ids in group.patterns.items() if pattern in patterns}
-    matched_topic_ids = {topic_id: None for ids in matches.values() for topic_id in ids}
-    views = {
-        topic_id: view
-        for topic_id, view in group.topics.items()
-        if view.name in names or topic_id in matched_topic_ids
+    topic_names, patterns = _subscribed_names_and_patterns(group)
+    topic_ids_by_pattern = {
+        pattern: ids for pattern, ids in group.patterns.items() if pattern in patterns
     }
-    if views != group.topics or matches != group.patterns:
-        draft.emit(_topics_resolved_record(group, group.catalog_version, views, matches))
+    matched_topic_ids = {
+        topic_id: None for ids in topic_ids_by_pattern.values() for topic_id in ids
+    }
+    topics_by_id = {
+        topic_id: topic
+        for topic_id, topic in group.topics.items()
+        if topic.name in topic_names or topic_id in matched_topic_ids
+    }
+    if topics_by_id != group.topics or topic_ids_by_pattern != group.patterns:
+        draft.emit(
+            _topics_resolved_record(
+                group, group.catalog_version, topics_by_id, topic_ids_by_pattern
+            )
+        )
 
 
 def apply_catalog(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
@@ -132,10 +146,10 @@ def apply_catalog(draft: GroupDecisionDraft, catalog: TopicCatalog) -> bool:
     if deleted_partitions:
         draft.emit(PartitionsFenced(group.name, tuple(sorted(deleted_partitions))))
     partitions_to_forget = [
-        TopicPartition(topic_id, number)
+        TopicPartition(topic_id, partition_number)
         for topic_id in sorted(group.commits)
         if topic_id not in catalog.by_id
-        for number in sorted(group.commits[topic_id])
+        for partition_number in sorted(group.commits[topic_id])
     ]
     if partitions_to_forget:
         draft.emit(
@@ -154,64 +168,70 @@ def _subscribed_names_and_patterns(group: Group) -> tuple[dict[str, None], list[
     return names, sorted(patterns)
 
 
-def _matching_topic_ids(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
-    pattern = compile_pattern(text)
+def _matching_topic_ids(pattern_text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
+    pattern = compile_pattern(pattern_text)
     return tuple(
-        sorted(view.topic_id for name, view in catalog.by_name.items() if pattern.matches(name))
+        sorted(topic.topic_id for name, topic in catalog.by_name.items() if pattern.matches(name))
     )
 
 
 def _infer_first_newer_partition(group: Group, catalog: TopicCatalog) -> PartitionSerial:
-    """Estimate which partitions are newer than a group that an older release created.
+    """Estimate which partitions are newer than a group, for a group that an older release created.
 
-    Return the first such partition's serial, its number in the cluster's order of creation. Partitions
-    that were added since the group last resolved its topics are certainly newer than the group. All
-    earlier partitions count as older, as they did in that release.
+    The cluster numbers all partitions in the order of their creation. Return the lowest such serial
+    number that counts as newer than the group. Partitions that were added since the group last
+    resolved its topics are certainly newer. All earlier partitions count as older, as they did in
+    that release.
     """
     first_added_serials = [
-        serials[view.partition_count]
-        for topic_id, view in group.topics.items()
-        if len(serials := catalog.serials.get(topic_id, ())) > view.partition_count
+        partition_serials[topic.partition_count]
+        for topic_id, topic in group.topics.items()
+        if len(partition_serials := catalog.serials.get(topic_id, ())) > topic.partition_count
     ]
     return min(first_added_serials, default=catalog.next_serial)
 
 
 def _topic_view_for_group(group: Group, catalog: TopicCatalog, topic_id: TopicId) -> TopicView:
     """Return the topic's `TopicView`, with the count of partitions that were created after the group."""
-    view = catalog.by_id[topic_id]
+    topic = catalog.by_id[topic_id]
     if not group.younger_from:
-        return view
-    younger = view.partition_count - catalog.count_partitions_before(topic_id, group.younger_from)
-    return replace(view, younger_count=younger) if younger else view
+        return topic
+    newer_partition_count = topic.partition_count - catalog.count_partitions_before(
+        topic_id, group.younger_from
+    )
+    return replace(topic, younger_count=newer_partition_count) if newer_partition_count else topic
 
 
 def _topics_resolved_record(
     group: Group,
-    version: int,
-    views: dict[TopicId, TopicView],
-    matches: dict[str, tuple[TopicId, ...]],
+    catalog_version: int,
+    topics_by_id: dict[TopicId, TopicView],
+    topic_ids_by_pattern: dict[str, tuple[TopicId, ...]],
 ) -> TopicsResolved:
     return TopicsResolved(
         group.name,
-        version,
-        tuple(views[topic_id] for topic_id in sorted(views)),
-        tuple(PatternMatches(pattern, matches[pattern]) for pattern in sorted(matches)),
+        catalog_version,
+        tuple(topics_by_id[topic_id] for topic_id in sorted(topics_by_id)),
+        tuple(
+            PatternMatches(pattern, topic_ids_by_pattern[pattern])
+            for pattern in sorted(topic_ids_by_pattern)
+        ),
     )
 
 
-def _check_subscription_limits(group: Group, views: dict[TopicId, TopicView]) -> None:
-    if len(views) > TOPICS_PER_GROUP_MAX:
+def _check_subscription_limits(group: Group, topics_by_id: dict[TopicId, TopicView]) -> None:
+    if len(topics_by_id) > TOPICS_PER_GROUP_MAX:
         raise GroupError(
             GroupErrorReason.TOO_MANY_TOPICS,
-            f"the subscriptions of group {group.name} cover {len(views)} topics: at most"
+            f"the subscriptions of group {group.name} cover {len(topics_by_id)} topics: at most"
             f" {TOPICS_PER_GROUP_MAX} are allowed",
-            {"value": str(len(views)), "maximum": str(TOPICS_PER_GROUP_MAX)},
+            {"value": str(len(topics_by_id)), "maximum": str(TOPICS_PER_GROUP_MAX)},
         )
-    partitions = sum(view.partition_count for view in views.values())
-    if partitions > PARTITIONS_PER_GROUP_MAX:
+    partition_count = sum(topic.partition_count for topic in topics_by_id.values())
+    if partition_count > PARTITIONS_PER_GROUP_MAX:
         raise GroupError(
             GroupErrorReason.TOO_MANY_PARTITIONS,
-            f"the subscriptions of group {group.name} cover {partitions} partitions: at most"
+            f"the subscriptions of group {group.name} cover {partition_count} partitions: at most"
             f" {PARTITIONS_PER_GROUP_MAX} are allowed",
-            {"value": str(partitions), "maximum": str(PARTITIONS_PER_GROUP_MAX)},
+            {"value": str(partition_count), "maximum": str(PARTITIONS_PER_GROUP_MAX)},
         )

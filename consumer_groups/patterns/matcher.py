@@ -27,9 +27,9 @@ from consumer_groups.patterns.syntax import (
 _NO_MATCH = -1
 
 
-def compile_pattern(text: str) -> Pattern:
+def compile_pattern(pattern_text: str) -> Pattern:
     """Compile a pattern. Raises INVALID_PATTERN."""
-    return Pattern(text, _Automaton(text).build(parse(text)))
+    return Pattern(pattern_text, _Automaton(pattern_text).build(parse(pattern_text)))
 
 
 class _Automaton:
@@ -50,7 +50,7 @@ class _Automaton:
         self.start_state = self._add_states_for(node, 0)
         return self
 
-    def _add_state(self, consumes: frozenset[str] | None, *next_states: int) -> int:
+    def _add_state(self, accepted_characters: frozenset[str] | None, *next_states: int) -> int:
         if len(self.consumes) >= PATTERN_STATES_MAX:
             raise GroupError(
                 GroupErrorReason.INVALID_PATTERN,
@@ -58,7 +58,7 @@ class _Automaton:
                 " or smaller repetitions are allowed",
                 {"pattern": ascii(self._pattern_text), "maximum": str(PATTERN_STATES_MAX)},
             )
-        self.consumes.append(consumes)
+        self.consumes.append(accepted_characters)
         self.successors.append(next_states)
         return len(self.consumes) - 1
 
@@ -109,10 +109,10 @@ class Pattern:
         self._start_states = self._epsilon_closure((automaton.start_state,))
         self._reset_cache()
 
-    def matches(self, name: str) -> bool:
+    def matches(self, topic_name: str) -> bool:
         """Return whether the pattern matches the whole name."""
         current_set_index = 0
-        for character in name:
+        for character in topic_name:
             next_set_index = self._transitions[current_set_index].get(character)
             if next_set_index is None:
                 next_set_index, current_set_index = self._compute_transition(
@@ -141,10 +141,11 @@ class Pattern:
         return len(self._state_sets) - 1
 
     def _compute_transition(self, current_set_index: int, character: str) -> tuple[int, int]:
-        """Compute and cache which set of automaton states follows the set `current_set_index` on a character.
+        """Compute and cache the set of automaton states that follows the current set on `character`.
 
-        Sets are identified by their index in the cache. Return the index of the next set, and the
-        index of `current_set_index`, which changes if the cache had to be cleared.
+        Sets are identified by their index in the cache. Return the index of the next set, or _NO_MATCH,
+        and the index of the current set. The latter differs from `current_set_index` if the cache was
+        full and had to be cleared.
         """
         states = self._state_sets[current_set_index]
         if len(self._state_sets) >= PATTERN_CACHE_MAX:

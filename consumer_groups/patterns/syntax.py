@@ -8,16 +8,16 @@ from typing import Final, NoReturn
 from consumer_groups.errors import GroupError, GroupErrorReason
 from consumer_groups.limits import PATTERN_CHARACTERS_MAX, PATTERN_NESTING_MAX
 
-_LOWER: Final = "abcdefghijklmnopqrstuvwxyz"
+_LOWERCASE_LETTERS: Final = "abcdefghijklmnopqrstuvwxyz"
 _DIGITS: Final = "0123456789"
-ALPHABET: Final = frozenset(_LOWER + _LOWER.upper() + _DIGITS + "._-")
+ALPHABET: Final = frozenset(_LOWERCASE_LETTERS + _LOWERCASE_LETTERS.upper() + _DIGITS + "._-")
 """The characters of topic names."""
 REPETITIONS_MAX: Final = 249
 """The highest repetition count, which is the maximum length of a topic name."""
 
 _CHARACTER_CLASSES: Final = {
     "d": frozenset(_DIGITS),
-    "w": frozenset(_LOWER + _LOWER.upper() + _DIGITS + "_"),
+    "w": frozenset(_LOWERCASE_LETTERS + _LOWERCASE_LETTERS.upper() + _DIGITS + "_"),
 }
 _ESCAPABLE: Final = frozenset("._-\\^$*+?()[]{}|")
 
@@ -227,12 +227,12 @@ class _Parser:
         return False
 
 
-def literal_prefixes(text: str) -> list[str]:
+def literal_prefixes(pattern_text: str) -> list[str]:
     """Return literal prefixes of a topic pattern: each name that it matches begins with one of them.
 
     Raises INVALID_PATTERN.
     """
-    return _literal_prefixes_of(parse(text))
+    return _literal_prefixes_of(parse(pattern_text))
 
 
 def _literal_prefixes_of(node: PatternNode) -> list[str]:

@@ -653,7 +653,7 @@ def _conclude(outcome: Outcome, simulation: Simulation) -> None:
         "commits refused": sum(o.what == "commit" and o.kind == "fail" for o in history),
         "coordinator records": simulation.replay.records,
         "scrubs": sum(
-            node.life.node.parts.cluster.scrubber.complete_rounds
+            node.life.node.parts.cluster.scrubber.complete_round_count
             for node in simulation.cluster.nodes.values()
             if node.life is not None and node.life.node.parts is not None
         ),

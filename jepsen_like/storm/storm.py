@@ -128,7 +128,7 @@ class Storm:
                 cluster.signal(node, signal.SIGTERM)
                 await _until(lambda: cluster.exit_code(node) is not None)
                 if cluster.exit_code(node):
-                    raise CommandFailed(cluster.how_it_ended(node))
+                    raise CommandFailed(cluster.describe_node_exit(node))
             victims = nodes if step == "kill all" else [node]
             for victim in victims:
                 cluster.kill(victim)

@@ -1,4 +1,7 @@
-"""The components that all groups of a node share, and the view that helpers have of a replica."""
+"""Defines the components that a node's Raft groups share, and the interface of a local replica.
+
+Helpers such as `EntrySender` use that interface, `DrivenReplica`, to work on one replica.
+"""
 
 from __future__ import annotations
 
@@ -59,7 +62,7 @@ class NodeContext:
     on_group_failed: Callable[[GroupId, Exception], None]
     """Called when a group stops because of a bug or a damaged log."""
     on_step: Callable[[Event], None] | None = None
-    """Called for each event that a replica steps. Tests use it to count events."""
+    """A callback for each event that a replica passes to its Raft core. Tests use it to count events."""
     disk_stalled: bool = False
     """Whether a write has been pending for longer than the election timeout.
 

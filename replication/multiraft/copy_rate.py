@@ -13,7 +13,10 @@ from replication.pacer import BytePacer
 from replication.ports import Clock
 
 _BURST_MS = 100.0
-"""How long unused capacity is saved. This prevents a large burst after a pause."""
+"""The most idle time, in milliseconds, that the rate limiter credits to later sends.
+
+The limit prevents a large burst after a pause.
+"""
 
 
 class CopyRateLimiter:
@@ -33,7 +36,7 @@ class CopyRateLimiter:
 
     async def wait_to_send(self, size_bytes: int) -> None:
         """Wait until `size_bytes` may be sent."""
-        earlier_bytes = self._pacer.charged_bytes
+        previously_charged_bytes = self._pacer.charged_bytes
         self._pacer.charge(size_bytes, credit_ms=_BURST_MS)
-        if self._pacer.ms_until_allowed(earlier_bytes):
-            await self._pacer.wait_until_allowed(earlier_bytes)
+        if self._pacer.ms_until_allowed(previously_charged_bytes):
+            await self._pacer.wait_until_allowed(previously_charged_bytes)

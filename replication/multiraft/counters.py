@@ -16,4 +16,4 @@ class ReplicationCounters:
     leaderships_lost: int = 0
     """Leaderships that ended here, for whatever reason."""
     installs_received: int = 0
-    """Logs that were replaced by a copy of the leader's."""
+    """The number of snapshot installs that replaced a log on this node with a copy of the leader's."""

@@ -17,22 +17,27 @@ from replication.transport.messages import Announcement
 from replication.transport.wire import ProtocolError
 from replication.types import GroupId
 
-FEED_ENTRY: Final = Struct("<QQI")
+LEADER_CHANGE_STRUCT: Final = Struct("<QQI")
 FEED_SLACK: Final = 1_000
-"""The feed is compacted when it has doubled, and has grown by this many further entries."""
+"""The extra growth, in entries, that the list of leader changes is allowed before it is compacted.
+
+The list is compacted when it has doubled since the last compaction, and grown by this many more.
+"""
 
 DeletedGroups = Callable[[Iterable[GroupId]], list[GroupId]]
 """A function that takes Raft group ids, and returns the ids of the groups known to be deleted."""
 
 
-def decode_leader_changes(data: bytes) -> list[Announcement]:
+def decode_leader_changes(encoded_changes: bytes) -> list[Announcement]:
     """Decode the leader announcements that another node's `LeaderDirectory.read_leader_changes` returned.
 
     Raises ProtocolError.
     """
-    if len(data) % FEED_ENTRY.size:
-        raise ProtocolError(f"{len(data)} bytes of leaders are no multiple of {FEED_ENTRY.size}")
-    return [Announcement(*fields) for fields in FEED_ENTRY.iter_unpack(data)]
+    if len(encoded_changes) % LEADER_CHANGE_STRUCT.size:
+        raise ProtocolError(
+            f"{len(encoded_changes)} bytes of leaders are no multiple of {LEADER_CHANGE_STRUCT.size}"
+        )
+    return [Announcement(*fields) for fields in LEADER_CHANGE_STRUCT.iter_unpack(encoded_changes)]
 
 
 class LeaderDirectory:
@@ -60,7 +65,7 @@ class LeaderDirectory:
         elif len(self._leaders) >= self._groups_max:
             del self._leaders[next(iter(self._leaders))]
         self._leaders[announcement.group_id] = KnownLeader(announcement.term, announcement.leader)
-        self._change_feed += FEED_ENTRY.pack(
+        self._change_feed += LEADER_CHANGE_STRUCT.pack(
             announcement.group_id, announcement.term, announcement.leader
         )
         self._feed_end += 1
@@ -71,17 +76,21 @@ class LeaderDirectory:
         """Return the group's most recently announced leader, or None."""
         return self._leaders.get(group_id)
 
-    def read_leader_changes(self, position: int, entries_max: int) -> tuple[bytes, int]:
-        """Return the encoded leader changes from number `position` on, and the next position to read."""
-        first_index = max(0, position - self._feed_start)
+    def read_leader_changes(self, feed_position: int, entries_max: int) -> tuple[bytes, int]:
+        """Return up to `entries_max` encoded leader changes, and the position at which to continue.
+
+        The directory numbers its changes in order, and `feed_position` is the number of the first to return.
+        """
+        first_index = max(0, feed_position - self._feed_start)
         encoded_changes = bytes(
             self._change_feed[
-                first_index * FEED_ENTRY.size : (first_index + entries_max) * FEED_ENTRY.size
+                first_index * LEADER_CHANGE_STRUCT.size : (first_index + entries_max)
+                * LEADER_CHANGE_STRUCT.size
             ]
         )
         return encoded_changes, self._feed_start + first_index + len(
             encoded_changes
-        ) // FEED_ENTRY.size
+        ) // LEADER_CHANGE_STRUCT.size
 
     def _compact_feed(self) -> None:
         """Shrink the list of leader changes, by dropping superseded changes and deleted groups.
@@ -92,7 +101,7 @@ class LeaderDirectory:
         for group_id in self._select_deleted_groups(self._leaders):
             del self._leaders[group_id]
         self._change_feed = bytearray().join(
-            FEED_ENTRY.pack(group_id, leader.term, leader.node_id)
+            LEADER_CHANGE_STRUCT.pack(group_id, leader.term, leader.node_id)
             for group_id, leader in self._leaders.items()
         )
         self._feed_start = self._feed_end - len(self._leaders)

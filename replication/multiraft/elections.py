@@ -1,7 +1,8 @@
-"""Schedules the election timeouts of all groups of a node on a single timer.
+"""Schedules the election timeouts of all Raft groups of a node on a single timer.
 
-A group is in the schedule only while it has no known leader, or while no agreed heartbeat set
-covers its leader (see `heartbeat_sets`). A healthy group is not in the schedule and costs nothing.
+A group is in the schedule only while it has no known leader, or while the heartbeats of its
+leader's node do not yet list the group (see `heartbeat_sets`). A healthy group is not in the
+schedule and costs nothing.
 
 When a node fails, hundreds of elections become due at once. They start in small batches, at the
 rate `elections_per_second`, so that heartbeats and votes are handled between the batches.

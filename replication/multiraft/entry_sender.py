@@ -27,7 +27,7 @@ from replication.raft.events import EntriesSent, LogReleased, PeerDisconnected
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.types import EntryMeta, LogPosition, NodeId, Position, ReplicaId, Term
 
-_RECENT_ENTRIES = 32
+_RECENT_ENTRIES_MAX = 32
 """The number of entries at the end of the log whose sizes are remembered.
 
 The sizes show, without parsing the frames, whether a read reached the end of the log.
@@ -72,7 +72,10 @@ class EntrySender:
         self._recent_entries: list[tuple[Position, Position, int]] = []
         self._has_appended = False
         self.is_batching_sends = False
-        """While this is set, sends wait for the next loop iteration, so that entries share a message."""
+        """Whether sends to followers are deferred to the next event loop iteration.
+
+        Entries that are proposed until then share one AppendEntries message.
+        """
 
     def record_appended(self, entry: EntryMeta) -> None:
         """Remember the range and size of a newly appended entry, so that sending need not parse it.
@@ -80,7 +83,7 @@ class EntrySender:
         All entries of one proposal are recorded as a single entry.
         """
         self._recent_entries.append((entry.base, entry.end, entry.size_bytes))
-        del self._recent_entries[:-_RECENT_ENTRIES]
+        del self._recent_entries[:-_RECENT_ENTRIES_MAX]
         self._has_appended = True
 
     def has_appended_since_last_call(self) -> bool:
@@ -119,13 +122,13 @@ class EntrySender:
         Call this before the entries are appended to the leader's own log.
         """
         group = self._group
-        previous = group.log.end
-        start = group.log.start.end
+        previous_log_end = group.log.end
+        log_start = group.log.start.end
         for peer in effect.send_to:
             node_id = group.node_of(peer)
             assert node_id is not None
             message = AppendEntries(
-                group.replica_id, peer, effect.term, previous, group.commit_end, start
+                group.replica_id, peer, effect.term, previous_log_end, group.commit_end, log_start
             )
             group.node.peers.send_entries(node_id, group.group_id, message, frames, at_once=True)
             self._expect_response(peer, effect.end)
@@ -180,12 +183,12 @@ class EntrySender:
 
     def _read_and_send(self, effect: SendEntries, node_id: NodeId) -> None:
         group = self._group
-        end = group.log.end.end
+        log_end = group.log.end.end
         try:
             if self._is_lagging_learner(effect):
                 frames = None
             else:
-                frames = group.log.read_nowait(effect.previous.end, end, effect.max_bytes)
+                frames = group.log.read_nowait(effect.previous.end, log_end, effect.max_bytes)
         except OffsetOutOfRange:
             self._report_log_trimmed(effect)
             return
@@ -194,7 +197,7 @@ class EntrySender:
             return
         if frames is None:
             group.node.tasks.start(
-                self._read_from_disk_and_send(effect, node_id, group.term, end),
+                self._read_from_disk_and_send(effect, node_id, group.term, log_end),
                 f"read group {group.group_id} for node {node_id}",
             )
         else:
@@ -207,14 +210,14 @@ class EntrySender:
         return not self._group.membership.is_voter(effect.to)
 
     async def _read_from_disk_and_send(
-        self, effect: SendEntries, node_id: NodeId, term: Term, end: Position
+        self, effect: SendEntries, node_id: NodeId, term: Term, log_end: Position
     ) -> None:
         group = self._group
         try:
             async with group.node.log_read_slots:
                 if not group.is_leader_in(term):
                     return
-                frames = await group.log.read(effect.previous.end, end, effect.max_bytes)
+                frames = await group.log.read(effect.previous.end, log_end, effect.max_bytes)
             if self._is_lagging_learner(effect):
                 await group.node.copy_rate.wait_to_send(len(frames))
         except OffsetOutOfRange:
@@ -229,31 +232,31 @@ class EntrySender:
 
     def _send_frames(self, effect: SendEntries, node_id: NodeId, frames: bytes) -> None:
         group = self._group
-        previous = effect.previous
+        previous_entry_end = effect.previous
         if not frames:
-            group.step(EntriesSent(effect.to, previous, previous, 0))
+            group.step(EntriesSent(effect.to, previous_entry_end, previous_entry_end, 0))
             return
-        end_position = self._position_after(previous, frames)
+        end_position = self._position_after(previous_entry_end, frames)
         message = AppendEntries(
             group.replica_id,
             effect.to,
             group.term,
-            previous,
+            previous_entry_end,
             group.commit_end,
             group.log.start.end,
         )
         self._expect_response(effect.to, end_position.end)
         group.node.peers.send_entries(node_id, group.group_id, message, frames)
-        group.step(EntriesSent(effect.to, previous, end_position, len(frames)))
+        group.step(EntriesSent(effect.to, previous_entry_end, end_position, len(frames)))
 
-    def _position_after(self, previous: LogPosition, frames: bytes) -> LogPosition:
-        """Return the term and log position at which `frames` end. They begin at `previous`."""
+    def _position_after(self, previous_entry_end: LogPosition, frames: bytes) -> LogPosition:
+        """Return the term and log position at which `frames` end. They begin at `previous_entry_end`."""
         group = self._group
-        size = 0
-        for base, _, size_bytes in reversed(self._recent_entries):
-            size += size_bytes
-            if base <= previous.end or size > len(frames):
-                if base == previous.end and size == len(frames):
+        total_size_bytes = 0
+        for entry_base, _, size_bytes in reversed(self._recent_entries):
+            total_size_bytes += size_bytes
+            if entry_base <= previous_entry_end.end or total_size_bytes > len(frames):
+                if entry_base == previous_entry_end.end and total_size_bytes == len(frames):
                     return group.log.end
                 break
         entries, _ = group.node.codec.split(group.creation, frames)

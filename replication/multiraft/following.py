@@ -23,7 +23,7 @@ from replication.raft.messages import AppendEntries
 from replication.transport.messages import LedGroup
 from replication.types import NodeId, ReplicaId, Term
 
-_RANK_STEP = 0.3
+_DELAY_PER_RANK_TIMEOUTS = 0.3
 
 
 class ElectionTimer:
@@ -59,8 +59,8 @@ class ElectionTimer:
 
     def on_replica_started(self, delay_ms: float) -> None:
         """Set the first deadline of a replica that has just started, delayed by `delay_ms`."""
-        delay = delay_ms / self._group.node.settings.election_timeout_ms
-        self._set_deadline(delay + 0.3, delay + 0.6, self._campaign_rank(None))
+        delay_timeouts = delay_ms / self._group.node.settings.election_timeout_ms
+        self._set_deadline(delay_timeouts + 0.3, delay_timeouts + 0.6, self._campaign_rank(None))
 
     def on_became_voter(self) -> None:
         """Set a new voter's election deadline, unless it has one or gets its leader's heartbeats."""
@@ -99,10 +99,10 @@ class ElectionTimer:
             self._set_deadline(0.4, 0.8)
 
     def rely_on_heartbeats(self, node_id: NodeId, led_group: LedGroup) -> bool:
-        """Cancel the election deadline, because the heartbeats of `node_id` show that the leader lives.
+        """Cancel the election deadline, and rely on the heartbeats of the leader's node from now on.
 
-        Return False, and do nothing, unless this replica follows the leader and the term that `led_group`
-        names.
+        `led_group` is the claim, in a heartbeat from `node_id`, to lead this Raft group in a term. Return
+        True if this replica follows that leader in that term. Otherwise do nothing, and return False.
         """
         group = self._group
         if (
@@ -166,15 +166,18 @@ class ElectionTimer:
             node.elections.cancel(group.group_id)
             return
         delay_timeouts = (
-            min_timeouts + (max_timeouts - min_timeouts) * node.random.random() + rank * _RANK_STEP
+            min_timeouts
+            + (max_timeouts - min_timeouts) * node.random.random()
+            + rank * _DELAY_PER_RANK_TIMEOUTS
         )
         due_ms = node.clock.monotonic_ms() + delay_timeouts * node.settings.election_timeout_ms
         node.elections.set_deadline(group.group_id, due_ms)
 
     def _campaign_rank(self, lost_leader: ReplicaId | None) -> int:
-        """Return this voter's turn to campaign: 0 for the first voter, 1 for the next, and so on.
+        """Return this voter's place in the order in which voters start elections, counted from 0.
 
-        The turns follow the list of voters, beginning after `lost_leader`.
+        The order is that of the list of voters, beginning after `lost_leader`. A voter with a higher
+        number waits longer, which avoids split votes.
         """
         voters = [voter.replica_id for voter in self._group.membership.voters]
         own_replica_id = self._group.replica_id

@@ -39,18 +39,18 @@ def plan_recovery(
     reason = _why_log_is_unusable(group, survivors)
     if reason is not None:
         raise RecoveryRefused(group.group_id, reason)
-    end = group.core.end
+    log_end = group.core.end
     reason = _why_majority_may_be_alive(group, lost_replicas, live_nodes, startup_wait_ms)
     if reason is not None:
-        raise RecoveryRefused(group.group_id, reason, end)
+        raise RecoveryRefused(group.group_id, reason, log_end)
     leader_term, leader_commit_end = group.last_leader_commit or (group.term, Position(0))
     members = group.membership.replicas()
     return ForcedRecovery(
         group_id=group.group_id,
         term=max(group.term, leader_term),
         start=group.start,
-        end=end.end,
-        end_term=end.term,
+        end=log_end.end,
+        end_term=log_end.term,
         commit_end=group.commit_end,
         leader_commit_end=leader_commit_end,
         survivors=tuple(replica for replica in members if replica.replica_id in survivors),
@@ -87,6 +87,8 @@ def _why_majority_may_be_alive(
     if not group.core.lost:
         live_nodes_by_replica[group.replica_id] = group.node.node_id
     if has_quorum(membership, live_nodes_by_replica):
-        nodes = ", ".join(str(node_id) for node_id in sorted(live_nodes_by_replica.values()))
-        return f"a majority of its members is alive, on nodes {nodes}"
+        node_ids_text = ", ".join(
+            str(node_id) for node_id in sorted(live_nodes_by_replica.values())
+        )
+        return f"a majority of its members is alive, on nodes {node_ids_text}"
     return None

@@ -76,7 +76,9 @@ class RaftGroup(ReplicaDriver):
         self._appended_proposal: Proposal | None = None
         self._snapshot_source: SnapshotSource | None = None
         self.last_leader_commit: tuple[Term, Position] | None = None
-        """The term and commit position of the last non-stale AppendEntries, even if it was rejected.
+        """The term and the commit position that a leader last sent to this replica, or None.
+
+        Every AppendEntries that is not from an outdated term updates it, even one that is rejected.
         """
         self.is_installing = False
         """Whether a snapshot install is being received. No entries are accepted meanwhile."""
@@ -104,9 +106,9 @@ class RaftGroup(ReplicaDriver):
 
     def propose(self, *drafts: EntryDraft) -> Proposal:
         self._check_accepts_proposals()
-        span = size_bytes = 0
+        offset_count = size_bytes = 0
         for draft in drafts:
-            span += draft.span
+            offset_count += draft.span
             size_bytes += draft.size_bytes
         uncommitted_bytes = self._proposals.uncommitted_bytes
         limit_bytes = self.node.settings.group_uncommitted_bytes_max
@@ -116,8 +118,13 @@ class RaftGroup(ReplicaDriver):
             )
         self.node.budget.check_room_for_proposal(size_bytes)
         self.log.check_room(size_bytes)
-        base = self.log.end.end
-        return self._propose(drafts, self.creation.batch_end(base, span) - base, size_bytes, False)
+        base_position = self.log.end.end
+        return self._propose(
+            drafts,
+            self.creation.batch_end(base_position, offset_count) - base_position,
+            size_bytes,
+            False,
+        )
 
     def propose_control(self, draft: EntryDraft, *, gather: bool = False) -> Proposal:
         self._check_accepts_proposals()
@@ -184,15 +191,15 @@ class RaftGroup(ReplicaDriver):
             raise self._not_leader_error()
         return self._read_rounds.join_next_round()
 
-    def _begin_read(self, context: int) -> None:
+    def _begin_read(self, read_round_id: int) -> None:
         self.node.retry_rounds.add(self.group_id)
-        self.step(ReadRequested(context))
+        self.step(ReadRequested(read_round_id))
 
-    def _on_read_ready(self, context: int, commit_end: Position) -> None:
-        self._read_rounds.complete_round(context, commit_end)
+    def _on_read_ready(self, read_round_id: int, commit_end: Position) -> None:
+        self._read_rounds.complete_round(read_round_id, commit_end)
 
-    def _on_read_refused(self, context: int) -> None:
-        self._read_rounds.fail_round(context, self._not_leader_error())
+    def _on_read_refused(self, read_round_id: int) -> None:
+        self._read_rounds.fail_round(read_round_id, self._not_leader_error())
 
     # -- transfer, membership, log start -------------------------------------------------------
 
@@ -237,17 +244,17 @@ class RaftGroup(ReplicaDriver):
             end_position
         )
 
-    async def change_membership(self, target: Membership) -> None:
+    async def change_membership(self, target_membership: Membership) -> None:
         self._check_accepts_proposals()
-        if target.old_voters:
+        if target_membership.old_voters:
             raise MembershipChangeRefused(self.group_id, "the target must not be joint")
         if self._pending_requests.is_changing_membership:
             raise MembershipChangeRefused(self.group_id, "another change is under way")
         is_committed = self.core.membership_committed
-        if is_committed and target == self.membership:
+        if is_committed and target_membership == self.membership:
             return
-        change_future = self._pending_requests.begin_membership_change(target)
-        self.step(ChangeMembership(target))
+        change_future = self._pending_requests.begin_membership_change(target_membership)
+        self.step(ChangeMembership(target_membership))
         await asyncio.shield(change_future)
 
     async def force_membership(self, survivors: Sequence[ReplicaId]) -> None:
@@ -333,12 +340,12 @@ class RaftGroup(ReplicaDriver):
 
     def _on_role_changed(self, effect: RoleChanged) -> None:
         was_leader = self.role is Role.LEADER
-        was_term = self.term
+        previous_term = self.term
         self.role, self.term, self.leader_replica = effect.role, effect.term, effect.leader
         if was_leader:
             self.node.counters.leaderships_lost += 1
-            self._report_lost_leadership(was_term)
-            self._on_stepped_down(was_term)
+            self._report_lost_leadership(previous_term)
+            self._on_stepped_down(previous_term)
         if effect.role is Role.LEADER:
             self.is_established_leader = False
             self.node.counters.elections_won += 1
@@ -353,7 +360,7 @@ class RaftGroup(ReplicaDriver):
             lambda observer: observer.on_role_changed(effect.role, effect.term, leader)
         )
 
-    def _report_lost_leadership(self, term: Term) -> None:
+    def _report_lost_leadership(self, lost_term: Term) -> None:
         """Record, for a later warning, that this replica has unexpectedly lost its leadership.
 
         A requested transfer and the leader's removal do not count, nor does a leader that never
@@ -361,8 +368,8 @@ class RaftGroup(ReplicaDriver):
         """
         node = self.node
         membership = self.membership
-        is_replaced = self.term > term
-        is_handed_over = is_replaced and self._pending_requests.is_transferring
+        has_seen_later_term = self.term > lost_term
+        is_handed_over = has_seen_later_term and self._pending_requests.is_transferring
         if (
             not self.is_established_leader
             or is_handed_over
@@ -373,7 +380,7 @@ class RaftGroup(ReplicaDriver):
             self.group_id,
             node.clock.monotonic_ms(),
             disk_stalled=node.disk_stalled,
-            is_replaced=is_replaced,
+            is_replaced=has_seen_later_term,
             silent_nodes=(
                 voter.node_id
                 for voter in (*membership.voters, *membership.old_voters)
@@ -396,9 +403,11 @@ class RaftGroup(ReplicaDriver):
 
     def _add_to_heartbeats(self) -> None:
         """Add this group, which this node leads, to the heartbeats sent to its members' nodes."""
-        nodes = dict.fromkeys(replica.node_id for replica in self.membership.replicas())
-        nodes.pop(self.node.node_id, None)
-        self.node.liveness.add_led_group(self.group_id, self.term, self.replica_id, tuple(nodes))
+        peer_node_ids = dict.fromkeys(replica.node_id for replica in self.membership.replicas())
+        peer_node_ids.pop(self.node.node_id, None)
+        self.node.liveness.add_led_group(
+            self.group_id, self.term, self.replica_id, tuple(peer_node_ids)
+        )
         self.update_live_peers()
 
     def update_live_peers(self) -> None:
@@ -439,8 +448,10 @@ class RaftGroup(ReplicaDriver):
         else:
             self.step(MessageReceived(message))
 
-    def receive_append(self, node_id: NodeId, message: AppendEntries, data: bytes) -> bool:
-        """Validate the entries in `data`, and handle the AppendEntries that carried them.
+    def receive_append(
+        self, node_id: NodeId, message: AppendEntries, encoded_entries: bytes
+    ) -> bool:
+        """Validate the entries in `encoded_entries`, and handle the AppendEntries that carried them.
 
         Return False if the disk is behind, in which case the caller should retry the call later. Raises
         LogCorrupt if the entries are invalid.
@@ -456,14 +467,14 @@ class RaftGroup(ReplicaDriver):
         if self.is_installing:
             return True
         frames: tuple[bytes, ...] = ()
-        if data:
+        if encoded_entries:
             try:
-                self.log.check_room(len(data))
+                self.log.check_room(len(encoded_entries))
             except Overloaded:
                 return False
             except ReplicationError:
                 return True  # The disk is full or has failed. The leader retries.
-            entries, frames = self.node.codec.split(self.creation, data)
+            entries, frames = self.node.codec.split(self.creation, encoded_entries)
             message = AppendEntries(
                 message.sender,
                 message.to,
@@ -478,10 +489,11 @@ class RaftGroup(ReplicaDriver):
         return True
 
     def handle_leader_claim(self, node_id: NodeId, led_group: LedGroup) -> Term | None:
-        """Handle a heartbeat in which a node claims to lead this group.
+        """Handle a heartbeat in which a node claims to lead this Raft group.
 
-        Return None if this replica follows that leader. Otherwise return the term with which the
-        heartbeat response must reject the claim.
+        Return None if this replica accepts that node as its leader. Otherwise return the term to put into
+        the heartbeat response that rejects the claim. That is this replica's own term, or 0 if it ignores
+        the sender.
         """
         if self.core.ignores_sender(led_group.leader, led_group.term):
             return Term(0)

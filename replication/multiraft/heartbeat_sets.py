@@ -20,21 +20,27 @@ from replication.transport.messages import Heartbeat, HeartbeatAnswer, LedGroup
 from replication.types import NO_TERM, GroupId, ReplicaId, Term
 
 _MASK = (1 << 64) - 1
-_REFUSED_MAX = 4_096
-"""The most refused groups in one response. Further ones are reported as earlier ones are resolved."""
-_REMOVED_MAX = 4_096
-"""The most removals that are kept for an unresponsive peer. Beyond that, it gets the whole set."""
+_REFUSED_GROUPS_PER_RESPONSE_MAX = 4_096
+"""The most Raft groups for which one heartbeat response rejects the sender's claim to lead them.
+
+Further groups are reported once the earlier ones are resolved.
+"""
+_UNCONFIRMED_GROUP_REMOVALS_MAX = 4_096
+"""The most groups whose removal from the heartbeats is remembered until the peer confirms it.
+
+Beyond that, the unresponsive peer is sent the whole list of groups instead of the changes.
+"""
 
 
 def hash_of_group_and_term(group_id: GroupId, term: Term) -> int:
-    """Return a 64-bit hash of a Raft group and its term, using the finalizer of splitmix64.
+    """Return a 64-bit hash of a Raft group's id and its term, using the finalizer of splitmix64.
 
     `hash_of_led_groups` adds these hashes up.
     """
-    value = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
-    value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
-    value = ((value ^ (value >> 27)) * 0x94D049BB133111EB) & _MASK
-    return value ^ (value >> 31)
+    mixed_hash = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
+    mixed_hash = ((mixed_hash ^ (mixed_hash >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
+    mixed_hash = ((mixed_hash ^ (mixed_hash >> 27)) * 0x94D049BB133111EB) & _MASK
+    return mixed_hash ^ (mixed_hash >> 31)
 
 
 def hash_of_led_groups(groups: Iterable[LedGroup]) -> int:
@@ -52,7 +58,7 @@ class SentHeartbeatSet:
     - `_groups_hash` is the `hash_of_led_groups` of the groups.
     - `_version` increases with each change, and is 0 only until the first group is added.
     - `refused` holds only groups of the set.
-    - `_changed_groups` has at most _REMOVED_MAX more groups than the set.
+    - `_changed_groups` has at most _UNCONFIRMED_GROUP_REMOVALS_MAX more groups than the set.
     """
 
     __slots__ = (
@@ -70,12 +76,15 @@ class SentHeartbeatSet:
         self._groups_hash = 0
         self._agreed_version = 0
         self._changed_groups: dict[GroupId, int] = {}
-        """Groups that changed after version `_agreed_version`, with the version of their last change."""
+        """The groups that were added, changed or removed since the peer last confirmed the list of groups.
+
+        Each maps to the version of the list in which it last changed.
+        """
         self.refused: dict[GroupId, Term] = {}
         """The groups that the peer reported it does not follow, each with the peer's own term."""
 
     def groups(self) -> list[GroupId]:
-        """Return the groups of the set, oldest first."""
+        """Return the Raft groups that this node leads and that have a replica on the peer, oldest first."""
         return list(self._groups)
 
     def term_of(self, group_id: GroupId) -> Term | None:
@@ -109,7 +118,7 @@ class SentHeartbeatSet:
         self._version += 1
         self._changed_groups[group_id] = self._version
         self.refused.pop(group_id, None)
-        if len(self._changed_groups) > len(self._groups) + _REMOVED_MAX:
+        if len(self._changed_groups) > len(self._groups) + _UNCONFIRMED_GROUP_REMOVALS_MAX:
             self._agreed_version = 0
             self._changed_groups = {}
 
@@ -126,9 +135,10 @@ class SentHeartbeatSet:
         return Heartbeat(boot_id, self._version, self._groups_hash, None, changes=changes)
 
     def on_response(self, response: HeartbeatAnswer) -> list[GroupId]:
-        """Record which groups the peer's heartbeat response says that it does not follow.
+        """Process the peer's heartbeat response, which confirms a version of the list of groups led here.
 
-        Return the groups for which that answer has changed.
+        Record the groups in which the peer's replica does not accept this node as the leader. Return the
+        groups for which that has changed since the previous response.
         """
         self._agreed_version = agreed_version = response.agreed_set_version
         self._changed_groups = {
@@ -182,11 +192,12 @@ class ReceivedHeartbeatSet:
         )
 
     def update_from_heartbeat(self, heartbeat: Heartbeat) -> list[GroupId] | None:
-        """Apply a heartbeat's changes to the list of groups that the peer leads.
+        """Update the list of Raft groups that the peer claims to lead, from the peer's heartbeat.
 
-        Return the followed groups that have left the list or changed. New groups begin in `refused`. If
-        the result would not match the heartbeat's hash, change nothing and return None. The peer must
-        then send its whole list.
+        Return the groups in which a local replica followed the peer, and which have now left the list or
+        changed. A new claim stays in `refused` until the local replica accepts it. If the updated list
+        would not match the heartbeat's hash, change nothing and return None. The peer must then send its
+        whole list.
         """
         changes = {
             led_group.group_id: led_group for led_group in heartbeat.groups or heartbeat.changes
@@ -245,6 +256,11 @@ class ReceivedHeartbeatSet:
             self.refused[group_id] = led_group
 
     def build_response(self, boot_id: int, refusals: Iterable[LedGroup]) -> HeartbeatAnswer:
-        """Build a heartbeat response that confirms the known list of groups, except for `refusals`."""
+        """Build the response to a heartbeat, which confirms the version of the peer's list of groups.
+
+        `refusals` are the Raft groups in which the local replica does not accept the peer as its leader.
+        """
         refused_groups = tuple(refusals)
-        return HeartbeatAnswer(boot_id, self.version, refused_groups[:_REFUSED_MAX])
+        return HeartbeatAnswer(
+            boot_id, self.version, refused_groups[:_REFUSED_GROUPS_PER_RESPONSE_MAX]
+        )

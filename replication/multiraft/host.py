@@ -363,8 +363,10 @@ class MultiRaft:
     @property
     def longest_write_wait_ms(self) -> float:
         """How long the oldest pending write has waited for the disk, or 0 if there is none."""
-        oldest_ms = self._node.outstanding_writes.longest_wait_began_ms()
-        return 0.0 if oldest_ms is None else max(0.0, self._clock.monotonic_ms() - oldest_ms)
+        wait_began_ms = self._node.outstanding_writes.longest_wait_began_ms()
+        return (
+            0.0 if wait_began_ms is None else max(0.0, self._clock.monotonic_ms() - wait_began_ms)
+        )
 
     def peer_queues(self) -> Mapping[NodeId, PeerLinkStatus]:
         """Return, for each peer, whether it is connected and how many bytes of entries wait for it."""
@@ -389,8 +391,8 @@ class MultiRaft:
         self._node.data_commit_rounds.discard(group.group_id)
         self._node.retry_rounds.discard(group.group_id)
         self._mesh.forget_group(group.group_id)
-        for directories in self._peer_directory_ids.values():
-            directories.pop(group.group_id, None)
+        for directory_ids_by_group in self._peer_directory_ids.values():
+            directory_ids_by_group.pop(group.group_id, None)
 
     def _on_members_changed(self, group_id: GroupId, membership: Membership) -> None:
         """Record the data directory id of each member of a group, and connect to new members' nodes."""
@@ -402,9 +404,9 @@ class MultiRaft:
                     *earlier_directory_ids,
                     replica.directory_id,
                 )
-        for node_id, directories in self._peer_directory_ids.items():
+        for node_id, directory_ids_by_group in self._peer_directory_ids.items():
             if node_id not in directory_ids_by_node:
-                directories.pop(group_id, None)
+                directory_ids_by_group.pop(group_id, None)
         for node_id, directory_ids in directory_ids_by_node.items():
             self._peer_directory_ids.setdefault(node_id, {})[group_id] = interned(directory_ids)
         if self._mesh.on_members_changed(group_id, membership):
@@ -482,10 +484,10 @@ class MultiRaft:
     # -- LogListener ---------------------------------------------------------------------------
 
     def writes_completed(self, completed_writes: Sequence[tuple[GroupId, WriteSequence]]) -> None:
-        for group_id, write in completed_writes:
+        for group_id, write_sequence in completed_writes:
             group = self._groups.get(group_id)
             if group is not None:
-                group.on_write_completed(write)
+                group.on_write_completed(write_sequence)
         self._peers.flush_responses()
 
     def storage_failed(self, error: Exception) -> None:
@@ -575,22 +577,25 @@ class MultiRaft:
         return tuple(
             dict.fromkeys(
                 directory_id
-                for directories in dict.fromkeys(directory_ids_by_group.values())
-                for directory_id in directories
+                for group_directory_ids in dict.fromkeys(directory_ids_by_group.values())
+                for directory_id in group_directory_ids
             )
         )
 
-    def check_own_journal(self, heard: PeerJournalPosition) -> str | None:
+    def check_own_journal(self, position_known_to_peer: PeerJournalPosition) -> str | None:
         """Stop all groups if a peer's record of this node's journal shows that data was lost here.
 
         The data directory is an old copy if, before its restart, this node reported a later journal
         position than it has now recovered. Return a description of the loss, or None.
         """
-        if heard.boot_id in {0, self._identity.boot_id} or heard.lsn <= self._recovered_lsn:
+        if (
+            position_known_to_peer.boot_id in {0, self._identity.boot_id}
+            or position_known_to_peer.lsn <= self._recovered_lsn
+        ):
             return None
-        error = DirectoryOutdated(self._recovered_lsn, heard.lsn)
+        error = DirectoryOutdated(self._recovered_lsn, position_known_to_peer.lsn)
         if self._failure is None:
-            self._store.mark_directory_outdated(heard.lsn)
+            self._store.mark_directory_outdated(position_known_to_peer.lsn)
             self.storage_failed(error)
         return str(error)
 
@@ -599,7 +604,7 @@ class MultiRaft:
             self._store.peer_journals[node_id] = PeerJournalPosition(
                 heartbeat.boot_id, heartbeat.durable_lsn
             )
-        answer = self._failure_detector.handle_heartbeat(node_id, heartbeat)
+        response = self._failure_detector.handle_heartbeat(node_id, heartbeat)
         if not heartbeat.spare:
             self._mesh.keep_neighbours((node_id,))
         report = None
@@ -608,15 +613,15 @@ class MultiRaft:
                 heartbeat.cursor, self._clock.majority_time_ms()
             )
         wall_ms = self._clock.own_wall_ms()
-        return replace(answer, sent_ms=heartbeat.sent_ms, wall_ms=wall_ms, report=report)
+        return replace(response, sent_ms=heartbeat.sent_ms, wall_ms=wall_ms, report=report)
 
-    def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
-        self._clock.record_peer_clock(node_id, answer.sent_ms, answer.wall_ms)
-        self._failure_detector.on_heartbeat_response(node_id, answer)
-        if (report := answer.report) is not None:
+    def on_heartbeat_response(self, node_id: NodeId, response: HeartbeatAnswer) -> None:
+        self._clock.record_peer_clock(node_id, response.sent_ms, response.wall_ms)
+        self._failure_detector.on_heartbeat_response(node_id, response)
+        if (report := response.report) is not None:
             for announcement in decode_leader_changes(report.leaders):
                 self.on_announcement(announcement)
-            self._clock.record_controller_time(node_id, answer.sent_ms, report.time_ms)
+            self._clock.record_controller_time(node_id, response.sent_ms, report.time_ms)
             self._mesh.on_report_received(node_id, report)
 
     def on_message(self, node_id: NodeId, group_id: GroupId, message: Message) -> None:
@@ -696,5 +701,5 @@ class MultiRaft:
         if self._on_membership_claim is not None:
             self._on_membership_claim(claim)
 
-    async def receive_install(self, node_id: NodeId, bulk: BulkReceiver) -> None:
-        await self._install_receiver.receive(node_id, bulk)
+    async def receive_install(self, node_id: NodeId, install_stream: BulkReceiver) -> None:
+        await self._install_receiver.receive(node_id, install_stream)

@@ -64,7 +64,7 @@ class _IncomingInstall:
     def __init__(self, task: asyncio.Task[None] | None) -> None:
         self.task = task
         self.is_finishing = False
-        """Whether the copy is replacing the log, which cannot be cancelled."""
+        """Whether the received copy has begun to replace the log, after which it cannot be cancelled."""
         self.is_partial_copy_kept = False
         """Whether a separate task is installing a partial copy, after the receiving task ended."""
 
@@ -90,33 +90,37 @@ class InstallReceiver:
 
     async def receive(self, node_id: NodeId, bulk: BulkReceiver) -> None:
         """Receive one snapshot install from the node that opened this stream. Raises CallFailed."""
-        begin = await bulk.receive()
-        if not isinstance(begin, InstallBegin):
+        begin_message = await bulk.receive()
+        if not isinstance(begin_message, InstallBegin):
             raise CallFailed(StatusCode.INVALID_ARGUMENT, "a copy starts with InstallBegin")
-        group = self._groups.get(begin.group_id)
+        group = self._groups.get(begin_message.group_id)
         if group is None or group.failed is not None:
             await bulk.send(
-                _failure_message(begin, group, "this node has no running replica of the group")
+                _failure_message(
+                    begin_message, group, "this node has no running replica of the group"
+                )
             )
             return
-        earlier_install = self._running_installs.get(begin.group_id)
+        earlier_install = self._running_installs.get(begin_message.group_id)
         if earlier_install is not None:
             if earlier_install.is_finishing:
                 await bulk.send(
-                    _failure_message(begin, group, "an earlier copy is still replacing the log")
+                    _failure_message(
+                        begin_message, group, "an earlier copy is still replacing the log"
+                    )
                 )
                 return
             await cancel_and_wait(earlier_install.task)
         completion_future: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         task = self._tasks.start(
-            self._run_install(group, node_id, begin, bulk, completion_future),
-            f"receive group {begin.group_id}",
+            self._run_install(group, node_id, begin_message, bulk, completion_future),
+            f"receive group {begin_message.group_id}",
         )
         try:
             await completion_future if task is not None else None
         finally:
             # A copy that is already replacing the log must run to completion.
-            running_install = self._running_installs.get(begin.group_id)
+            running_install = self._running_installs.get(begin_message.group_id)
             if (
                 running_install is None
                 or running_install.task is not task
@@ -128,8 +132,8 @@ class InstallReceiver:
         self,
         group: RaftGroup,
         node_id: NodeId,
-        begin: InstallBegin,
-        bulk: BulkReceiver,
+        begin_message: InstallBegin,
+        install_stream: BulkReceiver,
         completion_future: asyncio.Future[None],
     ) -> None:
         install = _IncomingInstall(asyncio.current_task())
@@ -138,14 +142,16 @@ class InstallReceiver:
                 raise _InstallRejected("another copy is under way")
             self._running_installs[group.group_id] = install
             try:
-                _accept_install(group, node_id, begin)
+                _accept_install(group, node_id, begin_message)
                 group.is_installing = True
-                await self._receive_copy(group, begin, bulk, install)
+                await self._receive_copy(group, begin_message, install_stream, install)
             finally:
                 if not install.is_partial_copy_kept:
                     self._end_install(group)
         except (_InstallRejected, LogCorrupt) as error:
-            await _try_to_send_progress(bulk, _failure_message(begin, group, str(error)))
+            await _try_to_send_progress(
+                install_stream, _failure_message(begin_message, group, str(error))
+            )
         except (CallFailed, ReplicationError):
             pass  # The stream broke, or the storage failed and reports that itself.
         finally:
@@ -153,35 +159,43 @@ class InstallReceiver:
                 completion_future.set_result(None)
 
     async def _receive_copy(
-        self, group: RaftGroup, begin: InstallBegin, bulk: BulkReceiver, install: _IncomingInstall
+        self,
+        group: RaftGroup,
+        begin_message: InstallBegin,
+        install_stream: BulkReceiver,
+        install: _IncomingInstall,
     ) -> None:
         received_bytes = 0
         snapshot = None
         chunk: InstallChunk | None = None
-        if begin.snapshot_bytes is not None:
-            if begin.snapshot_bytes > self._settings.install_snapshot_bytes_max:
+        if begin_message.snapshot_bytes is not None:
+            if begin_message.snapshot_bytes > self._settings.install_snapshot_bytes_max:
                 raise _InstallRejected(
-                    f"the snapshot has {begin.snapshot_bytes} bytes: at most "
+                    f"the snapshot has {begin_message.snapshot_bytes} bytes: at most "
                     f"{self._settings.install_snapshot_bytes_max} are accepted"
                 )
             snapshot_chunks: list[bytes] = []
-            while received_bytes < begin.snapshot_bytes:
-                chunk = await _receive_chunk(bulk, begin)
+            while received_bytes < begin_message.snapshot_bytes:
+                chunk = await _receive_chunk(install_stream, begin_message)
                 if not chunk.snapshot:
                     raise _InstallRejected("the snapshot is shorter than its announced size")
                 snapshot_chunks.append(chunk.data)
                 received_bytes += len(chunk.data)
-                await bulk.send(_progress_message(begin, group, received_bytes))
+                await install_stream.send(_progress_message(begin_message, group, received_bytes))
             snapshot = b"".join(snapshot_chunks)
         installer = await self._suspended_installs.resume_or_discard(
-            group, begin
+            group, begin_message
         ) or await group.log.begin_install(
-            begin.start, begin.membership, begin.log_state, snapshot, begin.history
+            begin_message.start,
+            begin_message.membership,
+            begin_message.log_state,
+            snapshot,
+            begin_message.history,
         )
         is_writing = False
         try:
             while True:
-                chunk = await _receive_chunk(bulk, begin)
+                chunk = await _receive_chunk(install_stream, begin_message)
                 if chunk.snapshot:
                     raise _InstallRejected("the snapshot is longer than its announced size")
                 is_writing = True
@@ -193,14 +207,16 @@ class InstallReceiver:
                 received_bytes = received_bytes + len(chunk.data)
                 if chunk.last:
                     break
-                await bulk.send(
-                    _progress_message(begin, group, received_bytes, installer.history_end)
+                await install_stream.send(
+                    _progress_message(begin_message, group, received_bytes, installer.history_end)
                 )
-            _check_may_replace_log(group, begin)
+            _check_may_replace_log(group, begin_message)
         except (CallFailed, _InstallInterrupted, asyncio.CancelledError):
-            is_kept = self._install_partial_copy(group, begin, installer, install)
-            if not is_kept and (
-                is_writing or not self._suspended_installs.add(group, begin, installer)
+            is_partial_copy_kept = self._install_partial_copy(
+                group, begin_message, installer, install
+            )
+            if not is_partial_copy_kept and (
+                is_writing or not self._suspended_installs.add(group, begin_message, installer)
             ):
                 await installer.abort()
             raise
@@ -209,12 +225,14 @@ class InstallReceiver:
             raise
         install.is_finishing = True
         await self._replace_log(group, installer)
-        await bulk.send(_progress_message(begin, group, received_bytes, done=True))
+        await install_stream.send(
+            _progress_message(begin_message, group, received_bytes, done=True)
+        )
 
     def _install_partial_copy(
         self,
         group: RaftGroup,
-        begin: InstallBegin,
+        begin_message: InstallBegin,
         installer: LogInstaller,
         install: _IncomingInstall,
     ) -> bool:
@@ -222,7 +240,7 @@ class InstallReceiver:
 
         Return False if that part is not usable.
         """
-        if not _may_install_partial_copy(group, begin, installer):
+        if not _may_install_partial_copy(group, begin_message, installer):
             return False
 
         async def work() -> None:
@@ -231,8 +249,8 @@ class InstallReceiver:
             except ReplicationError:
                 pass  # The storage failed and reports that itself.
             else:
-                end = group.creation.offset_at(group.log.end.end)
-                _LOG.info("copy_kept", extra={"group": group.group_id, "end": end})
+                end_offset = group.creation.offset_at(group.log.end.end)
+                _LOG.info("copy_kept", extra={"group": group.group_id, "end": end_offset})
             finally:
                 self._end_install(group)
 
@@ -251,35 +269,52 @@ class InstallReceiver:
         group.on_log_installed()
 
 
-def _accept_install(group: RaftGroup, node_id: NodeId, begin: InstallBegin) -> None:
-    """Adopt the leader's term, and raise _CopyRefused unless its snapshot install may replace the log."""
-    if begin.to != group.replica_id:
-        raise _InstallRejected(f"replica {begin.to} is not here: replica {group.replica_id} is")
-    if begin.term < group.term or not group.accepts_message_from(begin.sender, node_id):
-        raise _InstallRejected(f"term {begin.term} is over")
-    group.step(LeaderHeartbeatReceived(begin.sender, begin.term))
-    _check_may_replace_log(group, begin)
+def _accept_install(group: RaftGroup, node_id: NodeId, begin_message: InstallBegin) -> None:
+    """Adopt the leader's term, and check that its snapshot install may replace the local log.
+
+    Raises _InstallRejected if it may not.
+    """
+    if begin_message.to != group.replica_id:
+        raise _InstallRejected(
+            f"replica {begin_message.to} is not here: replica {group.replica_id} is"
+        )
+    if begin_message.term < group.term or not group.accepts_message_from(
+        begin_message.sender, node_id
+    ):
+        raise _InstallRejected(f"term {begin_message.term} is over")
+    group.step(LeaderHeartbeatReceived(begin_message.sender, begin_message.term))
+    _check_may_replace_log(group, begin_message)
 
 
-def _check_may_replace_log(group: RaftGroup, begin: InstallBegin) -> None:
+def _check_may_replace_log(group: RaftGroup, begin_message: InstallBegin) -> None:
     log = group.log
-    if group.failed is not None or group.role is not Role.FOLLOWER or group.term != begin.term:
+    if (
+        group.failed is not None
+        or group.role is not Role.FOLLOWER
+        or group.term != begin_message.term
+    ):
         raise _InstallRejected(f"the replica is in term {group.term}")
     if log.lost:
         raise _InstallRejected(f"replica {group.replica_id} is lost: a new replica must replace it")
     is_damaged = log.needs_install or group.core.needs_install
-    if begin.unconfirmed and (is_damaged or _may_match_leader_beyond_copy(log, begin)):
+    if begin_message.unconfirmed and (
+        is_damaged or _may_match_leader_beyond_copy(log, begin_message)
+    ):
         raise _InstallRejected("more may be committed than the copy has, and acknowledged here")
     if is_damaged:
         return
-    if begin.end < group.commit_end:
-        raise _InstallRejected(f"the copy ends at {begin.end}, below the commit {group.commit_end}")
-    if log.end.term == begin.term and log.end.end > begin.end:
-        raise _InstallRejected(f"the log ends at {log.end.end} in that term, beyond {begin.end}")
+    if begin_message.end < group.commit_end:
+        raise _InstallRejected(
+            f"the copy ends at {begin_message.end}, below the commit {group.commit_end}"
+        )
+    if log.end.term == begin_message.term and log.end.end > begin_message.end:
+        raise _InstallRejected(
+            f"the log ends at {log.end.end} in that term, beyond {begin_message.end}"
+        )
 
 
 def _may_install_partial_copy(
-    group: RaftGroup, begin: InstallBegin, installer: LogInstaller
+    group: RaftGroup, begin_message: InstallBegin, installer: LogInstaller
 ) -> bool:
     """Return whether the received part of an interrupted snapshot install may replace the log.
 
@@ -288,27 +323,33 @@ def _may_install_partial_copy(
     acknowledged entries needs the whole install.
     """
     log = group.log
-    end = installer.end.end
+    received_end = installer.end.end
     is_healthy_follower = group.failed is None and group.role is Role.FOLLOWER and not log.lost
     is_damaged = log.needs_install or group.core.needs_install
-    end_to_exceed = max(begin.start.end, log.end.end, group.commit_end)
-    return is_healthy_follower and not is_damaged and end > end_to_exceed and installer.may_finish
+    end_to_exceed = max(begin_message.start.end, log.end.end, group.commit_end)
+    return (
+        is_healthy_follower
+        and not is_damaged
+        and received_end > end_to_exceed
+        and installer.may_finish
+    )
 
 
-def _may_match_leader_beyond_copy(log: ReplicaLog, begin: InstallBegin) -> bool:
-    """Return whether the local log has entries past the offered copy's end that the leader may have too.
+def _may_match_leader_beyond_copy(log: ReplicaLog, begin_message: InstallBegin) -> bool:
+    """Return whether a snapshot install could discard local entries that the leader also has.
 
-    The leader cannot have those entries if the two logs already differ at the copy's start.
+    Those would be entries beyond the end of the offered copy. The leader cannot have them if the two
+    logs already differ at the copy's start.
     """
-    if log.end.end <= begin.end:
+    if log.end.end <= begin_message.end:
         return False
-    start = begin.start
-    return log.start.end > start.end or log.term_at(start.end) == start.term
+    copy_start = begin_message.start
+    return log.start.end > copy_start.end or log.term_at(copy_start.end) == copy_start.term
 
 
-async def _receive_chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChunk:
-    chunk = await bulk.receive()
-    if not isinstance(chunk, InstallChunk) or chunk.install_id != begin.install_id:
+async def _receive_chunk(install_stream: BulkReceiver, begin_message: InstallBegin) -> InstallChunk:
+    chunk = await install_stream.receive()
+    if not isinstance(chunk, InstallChunk) or chunk.install_id != begin_message.install_id:
         if chunk is None:
             raise _InstallInterrupted("the copy was interrupted")
         raise _InstallRejected("the stream carries another copy")
@@ -316,7 +357,7 @@ async def _receive_chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChun
 
 
 def _progress_message(
-    begin: InstallBegin,
+    begin_message: InstallBegin,
     group: RaftGroup,
     received_bytes: int,
     history_end: int = 0,
@@ -324,28 +365,30 @@ def _progress_message(
     done: bool = False,
 ) -> InstallProgress:
     return InstallProgress(
-        begin.group_id,
+        begin_message.group_id,
         group.replica_id,
-        begin.install_id,
+        begin_message.install_id,
         group.term,
         received_bytes,
         done=done,
-        end=begin.end if done else Position(0),
+        end=begin_message.end if done else Position(0),
         history_end=Offset(history_end),
     )
 
 
-def _failure_message(begin: InstallBegin, group: RaftGroup | None, reason: str) -> InstallProgress:
+def _failure_message(
+    begin_message: InstallBegin, group: RaftGroup | None, reason: str
+) -> InstallProgress:
     return InstallProgress(
-        begin.group_id,
-        begin.to,
-        begin.install_id,
-        begin.term if group is None else group.term,
+        begin_message.group_id,
+        begin_message.to,
+        begin_message.install_id,
+        begin_message.term if group is None else group.term,
         0,
         failure=reason,
     )
 
 
-async def _try_to_send_progress(bulk: BulkReceiver, progress: InstallProgress) -> None:
+async def _try_to_send_progress(install_stream: BulkReceiver, progress: InstallProgress) -> None:
     with contextlib.suppress(CallFailed):
-        await bulk.send(progress)
+        await install_stream.send(progress)

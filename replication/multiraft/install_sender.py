@@ -37,7 +37,7 @@ from replication.types import LogPosition, Membership, NodeId, Offset, Position,
 
 _ANSWER_TIMEOUT_S = 30.0
 """How long the sender waits for each response, including the one that follows the final fsync."""
-_LOG_EVERY_S = 10.0
+_FAILURE_WARNING_INTERVAL_S = 10.0
 """Failed installs to a node are logged at most this often, as all its groups fail for one reason."""
 
 _LOG = logging.getLogger(__name__)
@@ -87,10 +87,12 @@ class InstallSender:
     ) -> None:
         node_id = group.node_of(target_replica)
         if node_id is not None:
-            lock = self._peer_locks.setdefault(node_id, asyncio.Lock())
+            peer_lock = self._peer_locks.setdefault(node_id, asyncio.Lock())
             try:
-                async with lock, self._concurrency_limit:
-                    end = await self._prepare_and_send_copy(group, target_replica, node_id, term)
+                async with peer_lock, self._concurrency_limit:
+                    copied_log_end = await self._prepare_and_send_copy(
+                        group, target_replica, node_id, term
+                    )
             except (
                 CallFailed,
                 TimeoutError,
@@ -102,7 +104,7 @@ class InstallSender:
                 self._log_failure(group, node_id, error)
             else:
                 if group.is_leader_in(term):
-                    group.step(InstallSucceeded(target_replica, end))
+                    group.step(InstallSucceeded(target_replica, copied_log_end))
                 return
         # The core retries as soon as the peer responds, so back off before reporting the failure.
         pause_ms = self._settings.retry_interval_ms * (1 + self._random.random())
@@ -113,7 +115,7 @@ class InstallSender:
     def _log_failure(self, group: DrivenReplica, node_id: NodeId, error: Exception) -> None:
         now_s = asyncio.get_running_loop().time()
         if now_s >= self._next_warning_at_s.get(node_id, now_s):
-            self._next_warning_at_s[node_id] = now_s + _LOG_EVERY_S
+            self._next_warning_at_s[node_id] = now_s + _FAILURE_WARNING_INTERVAL_S
             _LOG.warning(
                 "copy_failed",
                 extra={"group": group.group_id, "to_node": node_id, "reason": str(error)},
@@ -144,85 +146,91 @@ class InstallSender:
     ) -> LogPosition:
         log = group.log
         self._check_still_leading(group, term)
-        start = log.start
+        copy_start = log.start
         log_state = b""
         if history is not None:
-            start = history.start
+            copy_start = history.start
             log_state = history.log_state
-        elif snapshot is None or snapshot[0].end == start.end:
-            log_state = log.log_state(start.end)
+        elif snapshot is None or snapshot[0].end == copy_start.end:
+            log_state = log.log_state(copy_start.end)
         else:
-            start = snapshot[0]
+            copy_start = snapshot[0]
         # A snapshot covers only committed entries, even if this leader's commit position is lower.
-        end = max(group.commit_end, start.end if history is None else history.end_min)
-        end_term = log.term_at(end)
+        copy_end = max(group.commit_end, copy_start.end if history is None else history.end_min)
+        end_term = log.term_at(copy_end)
         if end_term is None:
-            raise InstallRefused(f"[{start.end}, {end}) is not in the log")
-        begin = InstallBegin(
+            raise InstallRefused(f"[{copy_start.end}, {copy_end}) is not in the log")
+        begin_message = InstallBegin(
             group_id=group.group_id,
             sender=group.replica_id,
             to=target_replica,
             term=term,
             install_id=self._random.getrandbits(63) | 1,
-            start=start,
-            end=end,
-            membership=membership_at(group, start.end),
+            start=copy_start,
+            end=copy_end,
+            membership=membership_at(group, copy_start.end),
             log_state=log_state,
             snapshot_bytes=None if snapshot is None else len(snapshot[1]),
             unconfirmed=not group.is_established_leader,
             history=b"" if history is None else history.manifest,
         )
-        bulk = await self._peers.open_install_stream(node_id)
+        install_stream = await self._peers.open_install_stream(node_id)
         try:
-            copy = _OutgoingInstall(group, bulk, begin, self._settings.install_window_bytes)
-            await bulk.send(begin)
+            outgoing_install = _OutgoingInstall(
+                group, install_stream, begin_message, self._settings.install_window_bytes
+            )
+            await install_stream.send(begin_message)
             if snapshot is not None:
-                await self._send_snapshot(copy, snapshot[1])
+                await self._send_snapshot(outgoing_install, snapshot[1])
             if history is not None:
-                await self._send_history(copy, history)
-            await self._send_log(copy)
-            await copy.wait_done()
+                await self._send_history(outgoing_install, history)
+            await self._send_log(outgoing_install)
+            await outgoing_install.wait_done()
         finally:
             group.install_progress.pop(target_replica, None)
-            bulk.cancel()
-        return LogPosition(end_term, end)
+            install_stream.cancel()
+        return LogPosition(end_term, copy_end)
 
-    async def _send_snapshot(self, copy: _OutgoingInstall, snapshot: bytes) -> None:
+    async def _send_snapshot(self, outgoing_install: _OutgoingInstall, snapshot: bytes) -> None:
         chunk_bytes = self._settings.install_chunk_bytes
         for chunk_start in range(0, len(snapshot), chunk_bytes):
-            await copy.send(snapshot[chunk_start : chunk_start + chunk_bytes], snapshot=True)
+            await outgoing_install.send(
+                snapshot[chunk_start : chunk_start + chunk_bytes], snapshot=True
+            )
 
-    async def _send_history(self, copy: _OutgoingInstall, history: HistoryCopy) -> None:
-        group = copy.group
-        begin = copy.begin
-        is_first = True
+    async def _send_history(self, outgoing_install: _OutgoingInstall, history: HistoryCopy) -> None:
+        group = outgoing_install.group
+        begin_message = outgoing_install.begin
+        is_first_chunk = True
         while frames := await history.read(self._settings.install_chunk_bytes):
-            self._check_still_leading(group, begin.term)
-            if not group.membership.is_voter(begin.to):
+            self._check_still_leading(group, begin_message.term)
+            if not group.membership.is_voter(begin_message.to):
                 await self._rate_limiter.wait_to_send(len(frames))
-            await copy.send(frames, history=True)
-            if is_first:  # The receiver may have kept more from an interrupted attempt.
-                history.skip_to(await copy.history_end())
-            group.install_progress[begin.to] = history.read_end
-            is_first = False
+            await outgoing_install.send(frames, history=True)
+            if is_first_chunk:  # The receiver may have kept more from an interrupted attempt.
+                history.skip_to(await outgoing_install.history_end())
+            group.install_progress[begin_message.to] = history.read_end
+            is_first_chunk = False
 
-    async def _send_log(self, copy: _OutgoingInstall) -> None:
-        group = copy.group
-        begin = copy.begin
-        position = begin.start.end
-        while position < begin.end:
-            self._check_still_leading(group, begin.term)
-            frames = await group.log.read(position, begin.end, self._settings.install_chunk_bytes)
+    async def _send_log(self, outgoing_install: _OutgoingInstall) -> None:
+        group = outgoing_install.group
+        begin_message = outgoing_install.begin
+        position = begin_message.start.end
+        while position < begin_message.end:
+            self._check_still_leading(group, begin_message.term)
+            frames = await group.log.read(
+                position, begin_message.end, self._settings.install_chunk_bytes
+            )
             entries, _ = self._codec.split(group.creation, frames)
             if not entries or entries[0].base != position:
                 raise InvariantViolation(f"group {group.group_id}: nothing to copy at {position}")
             position = entries[-1].end
-            if not group.membership.is_voter(begin.to):
+            if not group.membership.is_voter(begin_message.to):
                 await self._rate_limiter.wait_to_send(len(frames))
-            await copy.send(frames, last=position >= begin.end)
-            group.install_progress[begin.to] = position
-        if begin.start.end >= begin.end:
-            await copy.send(b"", last=True)
+            await outgoing_install.send(frames, last=position >= begin_message.end)
+            group.install_progress[begin_message.to] = position
+        if begin_message.start.end >= begin_message.end:
+            await outgoing_install.send(b"", last=True)
 
     @staticmethod
     def _check_still_leading(group: DrivenReplica, term: Term) -> None:
@@ -255,10 +263,18 @@ class _OutgoingInstall:
             and self._sent_bytes + len(data) - self._acknowledged_bytes > self._window_bytes
         ):
             await self._receive_progress()
-        begin = self.begin
+        begin_message = self.begin
         self._sent_bytes += len(data)
         await self._bulk_stream.send(
-            InstallChunk(begin.group_id, begin.to, begin.install_id, snapshot, data, last, history)
+            InstallChunk(
+                begin_message.group_id,
+                begin_message.to,
+                begin_message.install_id,
+                snapshot,
+                data,
+                last,
+                history,
+            )
         )
 
     async def history_end(self) -> Offset:
@@ -289,11 +305,11 @@ class _OutgoingInstall:
         return progress
 
 
-def membership_at(group: DrivenReplica, offset: Position) -> Membership:
-    """Return the Raft group's members as of `offset`, from the last membership entry below it."""
+def membership_at(group: DrivenReplica, position: Position) -> Membership:
+    """Return the Raft group's members as of `position`, from the last membership entry below it."""
     memberships = group.log.memberships
     latest_membership = memberships[0][1]
     for entry_position, membership in memberships[1:]:
-        if entry_position < offset:
+        if entry_position < position:
             latest_membership = membership
     return latest_membership

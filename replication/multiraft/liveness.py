@@ -25,7 +25,7 @@ from replication.ports import Clock
 from replication.transport.messages import Heartbeat, HeartbeatAnswer, LedGroup
 from replication.types import GroupId, NodeId, ReplicaId, Term
 
-_SUSPICION_INTERVALS = 3
+_RECONNECT_GRACE_HEARTBEAT_INTERVALS = 3
 _NEVER = float("-inf")
 
 
@@ -82,7 +82,10 @@ class _PeerLiveness:
         self.last_response_ms = _NEVER
         self.suspect_since_ms: float | None = None
         self.boot_id = 0
-        """The boot id in the node's last response, or 0 before the first."""
+        """The random id of the peer's process run, from its last response, or 0 before the first response.
+
+        A change shows that the peer has restarted.
+        """
         self.is_responding = False
         """Whether the node had responded within the timeout, at the last check."""
         self.is_heartbeating = False
@@ -134,13 +137,13 @@ class FailureDetector:
     # -- updates from local groups -------------------------------------------------------------
 
     def add_led_group(
-        self, group_id: GroupId, term: Term, leader: ReplicaId, nodes: tuple[NodeId, ...]
+        self, group_id: GroupId, term: Term, leader: ReplicaId, member_node_ids: tuple[NodeId, ...]
     ) -> None:
-        """Include a group that this node leads in the heartbeats to `nodes`, and to no other nodes."""
-        for node_id in nodes:
+        """Include a group that this node leads in the heartbeats to `member_node_ids`, and to no other nodes."""
+        for node_id in member_node_ids:
             self._get_or_add_peer(node_id).groups_led_here.add(group_id, term, leader)
         for node_id, peer in self._peers.items():
-            if node_id not in nodes:
+            if node_id not in member_node_ids:
                 peer.groups_led_here.remove(group_id)
 
     def remove_led_group(self, group_id: GroupId) -> None:
@@ -160,9 +163,10 @@ class FailureDetector:
         return peer is not None and self._is_heartbeat_recent(peer, self._clock.monotonic_ms())
 
     def boot_id_of(self, node_id: NodeId) -> int:
-        """Return the boot id of the process that is sending that node's heartbeats, or 0 if none is.
+        """Return the boot id, a random id of one process run, of the process now running as that node.
 
-        A process whose connection to this node has ended does not count, because it may be dead.
+        The id comes from the node's heartbeats. Return 0 if none has arrived recently, or if the
+        process's connection to this node has ended, because the process may then be dead.
         """
         peer = self._peers.get(node_id)
         if peer is None or peer.suspect_since_ms is not None:
@@ -314,7 +318,10 @@ class FailureDetector:
             return False
         if peer.suspect_since_ms is None:
             return True
-        return now_ms - peer.suspect_since_ms < _SUSPICION_INTERVALS * self._interval_ms
+        return (
+            now_ms - peer.suspect_since_ms
+            < _RECONNECT_GRACE_HEARTBEAT_INTERVALS * self._interval_ms
+        )
 
     def _drop_peer_leaderships(self, peer: _PeerLiveness) -> None:
         """Treat the groups that a silent or restarted node led as leaderless."""

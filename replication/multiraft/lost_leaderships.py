@@ -17,8 +17,8 @@ from replication.types import GroupId, NodeId
 
 WARNING_INTERVAL_MS: Final = 10_000
 """The shortest time between two warnings."""
-PAUSE_BLAMED_TIMEOUTS: Final = 3
-"""A pause of the process explains the losses of this many election timeouts after it."""
+PAUSE_ATTRIBUTION_ELECTION_TIMEOUTS: Final = 3
+"""For how many election timeouts after a process pause lost leaderships are blamed on that pause."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -44,7 +44,7 @@ class LostLeadershipReporter:
     def __init__(self, settings: ReplicationSettings) -> None:
         self._timeout_ms = settings.election_timeout_ms
         self._interval_ms = settings.heartbeat_interval_ms
-        self._causes: dict[GroupId, LeadershipLossCause] = {}
+        self._loss_causes_by_group: dict[GroupId, LeadershipLossCause] = {}
         self._silent_nodes: dict[NodeId, None] = {}
         self._pause_to_report_ms = 0.0
         self._warning_due_ms = inf
@@ -80,14 +80,14 @@ class LostLeadershipReporter:
         else:
             cause = LeadershipLossCause.QUORUM_LOST
             self._silent_nodes.update(dict.fromkeys(silent_nodes))
-        self._causes[group_id] = cause
+        self._loss_causes_by_group[group_id] = cause
         if self._warning_due_ms == inf:
             self._warning_due_ms = max(
                 now_ms + self._timeout_ms, self._last_warning_ms + WARNING_INTERVAL_MS
             )
 
     def on_heartbeat_timer(
-        self, now_ms: float, lateness_ms: float, groups: Container[GroupId]
+        self, now_ms: float, lateness_ms: float, existing_group_ids: Container[GroupId]
     ) -> None:
         """Detect a process pause from how late the timer fired, and log a warning if one is due."""
         self._last_heartbeat_ms = now_ms
@@ -97,7 +97,11 @@ class LostLeadershipReporter:
         if now_ms < self._warning_due_ms:
             return
         # The leader of a deleted group loses its quorum if the followers are removed first.
-        loss_causes = [cause for group_id, cause in self._causes.items() if group_id in groups]
+        loss_causes = [
+            cause
+            for group_id, cause in self._loss_causes_by_group.items()
+            if group_id in existing_group_ids
+        ]
         if distinct_causes := [cause for cause in LeadershipLossCause if cause in loss_causes]:
             self._last_warning_ms = now_ms
             reason = "; ".join(map(self._explain_cause, distinct_causes))
@@ -109,13 +113,15 @@ class LostLeadershipReporter:
                     "reason": reason,
                 },
             )
-        self._causes = {}
+        self._loss_causes_by_group = {}
         self._silent_nodes = {}
         self._pause_to_report_ms = 0.0
         self._warning_due_ms = inf
 
     def _recent_pause_ms(self, now_ms: float) -> float:
-        is_recent = now_ms - self._pause_ended_ms < PAUSE_BLAMED_TIMEOUTS * self._timeout_ms
+        is_recent = (
+            now_ms - self._pause_ended_ms < PAUSE_ATTRIBUTION_ELECTION_TIMEOUTS * self._timeout_ms
+        )
         return self._pause_ms if is_recent else 0.0
 
     def _explain_cause(self, cause: LeadershipLossCause) -> str:
@@ -128,8 +134,12 @@ class LostLeadershipReporter:
                     " event loop was blocked or its process did not run"
                 )
             case LeadershipLossCause.QUORUM_LOST:
-                nodes = ", ".join(f"node {node_id}" for node_id in sorted(self._silent_nodes))
-                return f"no majority of the replicas responded (no response from {nodes})"
+                silent_nodes_text = ", ".join(
+                    f"node {node_id}" for node_id in sorted(self._silent_nodes)
+                )
+                return (
+                    f"no majority of the replicas responded (no response from {silent_nodes_text})"
+                )
             case LeadershipLossCause.REPLACED:
                 return "the other replicas did not hear from this node, and held an election"
             case _:

@@ -35,12 +35,17 @@ from replication.types import METADATA_GROUP, GroupId, Membership, NodeId
 
 LINGER_TIMEOUTS: Final = 5
 """For how many election timeouts a node remains a neighbour after it was last needed."""
-CONNECT_TIMEOUTS: Final = 2
-"""For how many election timeouts a new neighbour's liveness is still taken from the reports."""
-FALLBACK_NEIGHBOURS_PER_BEAT: Final = 4
-"""How fast a node without reports adds neighbours.
+NEIGHBOUR_CONNECT_ELECTION_TIMEOUTS: Final = 2
+"""How many election timeouts a new neighbour gets to connect before its heartbeats are expected.
 
-Hundreds of TLS handshakes at once would delay its heartbeats and cause elections.
+Until then, it counts as live if the controllers report it as live.
+"""
+FALLBACK_NEIGHBOURS_PER_HEARTBEAT: Final = 4
+"""How many more nodes get this node's heartbeats in each interval while controllers are silent.
+
+A node that gets no liveness reports from most controllers contacts all nodes itself. It does so
+gradually, because hundreds of TLS handshakes at once would delay its heartbeats and cause
+elections.
 """
 
 _log = logging.getLogger(__name__)
@@ -63,7 +68,8 @@ class NeighbourMesh:
     ) -> None:
         self.reports = ClusterReportReader()
         self.sends_cluster_reports = False
-        """Whether this node is a controller that sends reports."""
+        """Whether this node is a controller that reports live nodes and leaders in its heartbeat responses.
+        """
         self._node_id = node_id
         self._addresses = addresses
         self._settings = settings
@@ -75,10 +81,16 @@ class NeighbourMesh:
         """The number of replicas that each node has in this node's groups."""
         self._neighbour_since_ms: dict[NodeId, float] = {}
         self._last_needed_ms: dict[NodeId, float] = {}
-        """When each neighbour last needed this node, or was needed by it."""
+        """When each neighbour was last required to exchange heartbeats with this node, by either of them.
+
+        A neighbour that has not been required for a while is dropped.
+        """
         self._now_ms = 0.0
         self._last_majority_report_ms = 0.0
-        """When this node last had a majority's reports, or did not need any."""
+        """When this node last had reports on live nodes from a majority of the controllers.
+
+        It is kept at the current time on a controller and in a small cluster, which need no reports.
+        """
         self._able_to_report_since_ms = 0.0
         self._relies_on_reports = self._is_full_mesh_fallback = False
 
@@ -114,11 +126,13 @@ class NeighbourMesh:
         directly_live_nodes = frozenset([self._node_id, *live_neighbours])
         if not self.reports.live_nodes:
             return directly_live_nodes
-        settled_ms = self._now_ms - CONNECT_TIMEOUTS * self._settings.election_timeout_ms
+        connected_before_ms = (
+            self._now_ms - NEIGHBOUR_CONNECT_ELECTION_TIMEOUTS * self._settings.election_timeout_ms
+        )
         monitored_nodes = [
             node_id
             for node_id, added_ms in self._neighbour_since_ms.items()
-            if added_ms <= settled_ms
+            if added_ms <= connected_before_ms
         ]
         return directly_live_nodes | self.reports.live_nodes.difference(monitored_nodes)
 
@@ -128,14 +142,16 @@ class NeighbourMesh:
         """Record a local Raft group's members. Return whether this node must connect to a new node."""
         if group_id == METADATA_GROUP:
             voters = (*membership.voters, *membership.old_voters)
-            nodes = self._controllers = tuple(dict.fromkeys(voter.node_id for voter in voters))
+            member_node_ids = self._controllers = tuple(
+                dict.fromkeys(voter.node_id for voter in voters)
+            )
         else:
             self.forget_group(group_id)
-            nodes = tuple(replica.node_id for replica in membership.replicas())
-            self._nodes_by_group[group_id] = interned(nodes)
-            self._shared_group_counts.update(nodes)
+            member_node_ids = tuple(replica.node_id for replica in membership.replicas())
+            self._nodes_by_group[group_id] = interned(member_node_ids)
+            self._shared_group_counts.update(member_node_ids)
         old_neighbour_count = len(self._neighbour_since_ms)
-        self.keep_neighbours(nodes)
+        self.keep_neighbours(member_node_ids)
         return self.is_large_cluster and len(self._neighbour_since_ms) > old_neighbour_count
 
     def forget_group(self, group_id: GroupId) -> None:
@@ -168,38 +184,42 @@ class NeighbourMesh:
         self._now_ms += self._settings.heartbeat_interval_ms
         timeout_ms = self._settings.election_timeout_ms
         other_nodes = self._addresses.nodes()
-        recent_ms = self._now_ms - timeout_ms
-        is_large = self.is_large_cluster
+        report_cutoff_ms = self._now_ms - timeout_ms
+        is_large_cluster = self.is_large_cluster
         is_controller = leads_metadata or self._node_id in self._controllers
         # A controller that has just started, or was cut off, would report live nodes as dead.
-        reaches_half = 2 * (len(live_neighbours) + 1) >= len(other_nodes) + 1
-        if not (is_controller and reaches_half and self._all_nodes_accept_reports()):
+        can_reach_half_of_nodes = 2 * (len(live_neighbours) + 1) >= len(other_nodes) + 1
+        if not (is_controller and can_reach_half_of_nodes and self._all_nodes_accept_reports()):
             self._able_to_report_since_ms = self._now_ms
-        self.sends_cluster_reports = is_large and self._able_to_report_since_ms <= recent_ms
+        self.sends_cluster_reports = (
+            is_large_cluster and self._able_to_report_since_ms <= report_cutoff_ms
+        )
 
-        if is_controller or not is_large:
+        if is_controller or not is_large_cluster:
             self._last_majority_report_ms = self._now_ms
             self._relies_on_reports = False
             self.keep_neighbours(other_nodes)
         else:
-            reported_ms = self.reports.last_majority_report_ms(self._controllers)
-            self._last_majority_report_ms = max(self._last_majority_report_ms, reported_ms)
-            self._relies_on_reports = reported_ms >= recent_ms
+            majority_reported_at_ms = self.reports.last_majority_report_ms(self._controllers)
+            self._last_majority_report_ms = max(
+                self._last_majority_report_ms, majority_reported_at_ms
+            )
+            self._relies_on_reports = majority_reported_at_ms >= report_cutoff_ms
             self.keep_neighbours(
                 (*self._controllers, *self._configured_controllers, *self._shared_group_counts)
             )
-        self._set_full_mesh_fallback(self._last_majority_report_ms < recent_ms)
+        self._set_full_mesh_fallback(self._last_majority_report_ms < report_cutoff_ms)
         if self._is_full_mesh_fallback:
             self._add_fallback_neighbours(
                 other_nodes
             )  # The last reports stand for the nodes that are not reached yet.
         else:
-            self.reports.expire(recent_ms)
+            self.reports.expire(report_cutoff_ms)
 
         other_node_ids = frozenset(other_nodes)
-        unneeded_ms = self._now_ms - LINGER_TIMEOUTS * timeout_ms
-        for node_id, needed_ms in list(self._last_needed_ms.items()):
-            if needed_ms < unneeded_ms or node_id not in other_node_ids:
+        unneeded_cutoff_ms = self._now_ms - LINGER_TIMEOUTS * timeout_ms
+        for node_id, last_needed_ms in list(self._last_needed_ms.items()):
+            if last_needed_ms < unneeded_cutoff_ms or node_id not in other_node_ids:
                 del self._last_needed_ms[node_id], self._neighbour_since_ms[node_id]
 
     def _add_fallback_neighbours(self, other_nodes: Sequence[NodeId]) -> None:
@@ -215,7 +235,7 @@ class NeighbourMesh:
             if node_id not in self._neighbour_since_ms
         )
         self.keep_neighbours(
-            [*self._neighbour_since_ms, *islice(non_neighbours, FALLBACK_NEIGHBOURS_PER_BEAT)]
+            [*self._neighbour_since_ms, *islice(non_neighbours, FALLBACK_NEIGHBOURS_PER_HEARTBEAT)]
         )
 
     def _set_full_mesh_fallback(self, is_falling_back: bool) -> None:

@@ -41,7 +41,7 @@ class OutstandingWrites:
         """Return the time at which the longest wait began, or None if no write is pending."""
         return next(iter(self._waiting_since_ms.values()), None)
 
-    def discount_pause(self, by_ms: float) -> None:
-        """Shorten all measured waits by `by_ms`, the time for which the process was paused."""
+    def discount_pause(self, pause_ms: float) -> None:
+        """Shorten all measured waits by `pause_ms`, the time for which the process was paused."""
         for group_id in self._waiting_since_ms:
-            self._waiting_since_ms[group_id] += by_ms
+            self._waiting_since_ms[group_id] += pause_ms

@@ -62,16 +62,16 @@ class ReadIndexRounds:
         if self._running_rounds and not self._is_round_scheduled:
             self._start_round(self._next_round or asyncio.get_running_loop().create_future())
 
-    def complete_round(self, context: int, commit_end: Position) -> None:
+    def complete_round(self, read_round_id: int, commit_end: Position) -> None:
         """Give the readers of one round their commit position, because leadership was confirmed."""
-        future = self._running_rounds.pop(context, None)
+        future = self._running_rounds.pop(read_round_id, None)
         if future is not None and not future.done():
             future.set_result(commit_end)
         self._schedule_next_round()
 
-    def fail_round(self, context: int, error: Exception) -> None:
+    def fail_round(self, read_round_id: int, error: Exception) -> None:
         """Fail the readers of one round, because the Raft core refused to confirm leadership."""
-        future = self._running_rounds.pop(context, None)
+        future = self._running_rounds.pop(read_round_id, None)
         if future is not None:
             fail_future(future, error)
         self._schedule_next_round()

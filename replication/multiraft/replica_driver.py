@@ -1,4 +1,7 @@
-"""Steps the core of one replica and carries out its effects. No other code interprets effects.
+"""Passes events to one replica's Raft core, and carries out the effects that the core returns.
+
+Effects are instructions such as to write an entry or to send a message. No other code interprets
+them.
 
 An event that arises while effects are being carried out is queued until they are done. Observers
 are notified only after all effects of an event, so an observer that proposes, for example, finds
@@ -12,7 +15,7 @@ disagree.
 A replica's queues, here and in other modules, are lists. A node has thousands of them, nearly all
 empty, and an empty deque takes 760 bytes.
 
-The subclass `Group` handles the effects that concern roles and requests.
+The subclass `RaftGroup` handles the effects that concern roles and requests.
 """
 
 from __future__ import annotations
@@ -68,8 +71,8 @@ from replication.types import (
     WriteSequence,
 )
 
-_LEARNED_NODES_MAX = 64
-"""The most senders outside the current configuration whose nodes are remembered."""
+_NON_MEMBER_SENDERS_MAX = 64
+"""The most replicas outside a Raft group's membership whose node ids are remembered for replies."""
 
 Frames = tuple[bytes, ...]
 
@@ -246,19 +249,19 @@ class ReplicaDriver(ABC):
 
     # -- writes --------------------------------------------------------------------------------
 
-    def _record_write(self, write: WriteSequence) -> None:
-        if write != self._last_write + 1:
+    def _record_write(self, write_sequence: WriteSequence) -> None:
+        if write_sequence != self._last_write + 1:
             raise_violation(
                 "writes are numbered without gaps",
                 group_id=self.group_id,
-                write=write,
+                write=write_sequence,
                 before=self._last_write,
             )
         if self._last_write == self._last_durable_write:
             self.node.outstanding_writes.on_write_started(
                 self.group_id, self.node.clock.monotonic_ms()
             )
-        self._last_write = write
+        self._last_write = write_sequence
 
     def _append_proposal(self, effect: AppendProposal) -> None:
         drafts = self._proposed_entries
@@ -267,13 +270,13 @@ class ReplicaDriver(ABC):
         entries: list[EntryMeta] = []
         end = effect.base
         term = effect.term
-        control = self._is_control_proposal
+        is_control_entry = self._is_control_proposal
         for draft in drafts:
             base = end
-            end = effect.end if control else self.creation.batch_end(end, draft.span)
+            end = effect.end if is_control_entry else self.creation.batch_end(end, draft.span)
             frame = draft.frame(base, term, slot_bits=self.creation.slot_bits)
             frames.append(frame)
-            entries.append(EntryMeta(base, end, term, len(frame), control))
+            entries.append(EntryMeta(base, end, term, len(frame), is_control_entry))
         if not drafts or end != effect.end:
             raise InvariantViolation(f"group {self.group_id}: {effect} answers no proposal")
         size_bytes = sum(map(len, frames))
@@ -313,23 +316,23 @@ class ReplicaDriver(ABC):
         self._unsynced_appends.append((effect.write, size_bytes))
         self.node.budget.add_unsynced_bytes(size_bytes)
 
-    def on_write_completed(self, write: WriteSequence) -> None:
+    def on_write_completed(self, write_sequence: WriteSequence) -> None:
         """Handle the fsync of this write and all earlier ones, and send the messages that awaited it."""
-        if self.failed is not None or write <= self._last_durable_write:
+        if self.failed is not None or write_sequence <= self._last_durable_write:
             return
-        self._last_durable_write = write
+        self._last_durable_write = write_sequence
         self.node.outstanding_writes.on_write_completed(
             self.group_id,
             self.node.clock.monotonic_ms(),
-            all_durable=write >= self._last_write,
+            all_durable=write_sequence >= self._last_write,
         )
         unsynced_appends = self._unsynced_appends
-        synced_count = bisect_left(unsynced_appends, (write + 1,))
+        synced_count = bisect_left(unsynced_appends, (write_sequence + 1,))
         for _, size_bytes in unsynced_appends[:synced_count]:
             self.node.budget.release_unsynced_bytes(size_bytes)
         del unsynced_appends[:synced_count]
-        self._held_messages.release(write, self.term, self._send_now)
-        self.step(WriteCompleted(write))
+        self._held_messages.release(write_sequence, self.term, self._send_now)
+        self.step(WriteCompleted(write_sequence))
 
     # -- messages ------------------------------------------------------------------------------
 
@@ -363,7 +366,7 @@ class ReplicaDriver(ABC):
         if member_node_id is not None:
             return member_node_id == node_id
         if self._non_member_nodes.get(sender) != node_id:
-            if len(self._non_member_nodes) >= _LEARNED_NODES_MAX:
+            if len(self._non_member_nodes) >= _NON_MEMBER_SENDERS_MAX:
                 del self._non_member_nodes[next(iter(self._non_member_nodes))]
             self._non_member_nodes[sender] = node_id
         return True
@@ -441,10 +444,10 @@ class ReplicaDriver(ABC):
     def _on_membership_change_rejected(self, reason: str) -> None: ...
 
     @abstractmethod
-    def _on_read_ready(self, context: int, commit_end: Position) -> None: ...
+    def _on_read_ready(self, read_round_id: int, commit_end: Position) -> None: ...
 
     @abstractmethod
-    def _on_read_refused(self, context: int) -> None: ...
+    def _on_read_refused(self, read_round_id: int) -> None: ...
 
 
 @lru_cache(VALUES_MAX)

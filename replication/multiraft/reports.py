@@ -13,18 +13,22 @@ from dataclasses import dataclass
 from hashlib import blake2b
 from typing import Final
 
-from replication.multiraft.directory import FEED_ENTRY, LeaderDirectory
+from replication.multiraft.directory import LEADER_CHANGE_STRUCT, LeaderDirectory
 from replication.transport.messages import ClusterReport, ReportCursor
 from replication.types import NodeId
 
 LEADERS_PER_REPORT: Final = 2_000
-LEADERS_PER_BEAT: Final = 100_000
-"""The budget for all reports of one heartbeat interval.
+LEADER_CHANGES_PER_HEARTBEAT_INTERVAL: Final = 100_000
+"""How many leader changes a controller reports to all nodes together in one heartbeat interval.
 
-All nodes read the whole feed of a restarted controller, which could otherwise fill its network link.
+Further reports in that interval are kept small. After a controller restarts, every node reads its
+whole list of leaders, which could otherwise fill the controller's network link.
 """
-LEADERS_OVER_BUDGET: Final = 100
-"""The most leaders in a report after the budget is spent. Every reader thus makes progress."""
+LEADER_CHANGES_PER_THROTTLED_REPORT: Final = 100
+"""The most leader changes in one report once a controller has used up LEADER_CHANGES_PER_HEARTBEAT_INTERVAL.
+
+It is above 0, so that every node still makes progress in that heartbeat interval.
+"""
 
 _NEVER: Final = float("-inf")
 
@@ -35,19 +39,19 @@ class ClusterReportWriter:
     def __init__(self, boot_id: int, directory: LeaderDirectory) -> None:
         self._boot_id = boot_id
         self._directory = directory
-        self._live: tuple[NodeId, ...] = ()
+        self._sorted_live_node_ids: tuple[NodeId, ...] = ()
         self._live_nodes_hash = 0
         self._leader_changes_budget = 0
 
     def begin_heartbeat_interval(self, live_nodes: Iterable[NodeId]) -> None:
         """Set the live nodes to report during the next heartbeat interval, and renew the size budget."""
-        self._leader_changes_budget = LEADERS_PER_BEAT
-        if (sorted_nodes := tuple(sorted(live_nodes))) != self._live:
-            self._live = sorted_nodes
+        self._leader_changes_budget = LEADER_CHANGES_PER_HEARTBEAT_INTERVAL
+        if (sorted_nodes := tuple(sorted(live_nodes))) != self._sorted_live_node_ids:
+            self._sorted_live_node_ids = sorted_nodes
             digest = blake2b(repr(sorted_nodes).encode(), digest_size=8).digest()
             self._live_nodes_hash = int.from_bytes(digest, "little")
 
-    def build_report(self, cursor: ReportCursor | None, time_ms: int) -> ClusterReport:
+    def build_report(self, cursor: ReportCursor | None, cluster_time_ms: int) -> ClusterReport:
         """Build a report of the live nodes and leaders that a node does not know yet.
 
         `cursor` comes from that node's heartbeat, and says what the node already knows.
@@ -55,18 +59,20 @@ class ClusterReportWriter:
         if cursor is None or cursor.boot_id != self._boot_id:
             cursor = ReportCursor(self._boot_id, 0, 0)
         max_leader_changes = (
-            LEADERS_PER_REPORT if self._leader_changes_budget > 0 else LEADERS_OVER_BUDGET
+            LEADERS_PER_REPORT
+            if self._leader_changes_budget > 0
+            else LEADER_CHANGES_PER_THROTTLED_REPORT
         )
-        leader_changes, end = self._directory.read_leader_changes(
+        leader_changes, leader_feed_end = self._directory.read_leader_changes(
             cursor.leaders_end, max_leader_changes
         )
-        self._leader_changes_budget -= len(leader_changes) // FEED_ENTRY.size
-        live_nodes = () if cursor.live_hash == self._live_nodes_hash else self._live
+        self._leader_changes_budget -= len(leader_changes) // LEADER_CHANGE_STRUCT.size
+        live_nodes = () if cursor.live_hash == self._live_nodes_hash else self._sorted_live_node_ids
         return ClusterReport(
-            ReportCursor(self._boot_id, self._live_nodes_hash, end),
+            ReportCursor(self._boot_id, self._live_nodes_hash, leader_feed_end),
             live_nodes,
             leader_changes,
-            time_ms,
+            cluster_time_ms,
         )
 
 
@@ -92,8 +98,8 @@ class ClusterReportReader:
 
         Return None if that node has never sent a report.
         """
-        source = self._report_by_controller.get(node_id)
-        return None if source is None else source.cursor
+        latest_report = self._report_by_controller.get(node_id)
+        return None if latest_report is None else latest_report.cursor
 
     def record_report(self, node_id: NodeId, report: ClusterReport, now_ms: float) -> None:
         """Record the live nodes in a controller's report.
@@ -101,18 +107,20 @@ class ClusterReportReader:
         The caller must handle the leaders and the cluster time in the report.
         """
         cursor = report.cursor
-        source = self._report_by_controller.get(node_id)
-        if source is None:
-            source = self._report_by_controller[node_id] = _ControllerReport(ReportCursor(0, 0, 0))
+        latest_report = self._report_by_controller.get(node_id)
+        if latest_report is None:
+            latest_report = self._report_by_controller[node_id] = _ControllerReport(
+                ReportCursor(0, 0, 0)
+            )
         if report.live_node_ids:
-            source.live = report.live_node_ids
+            latest_report.live = report.live_node_ids
             self._merge_live_nodes()
-        elif cursor.live_hash != source.cursor.live_hash:
+        elif cursor.live_hash != latest_report.cursor.live_hash:
             # The report answers an old heartbeat, and omits a list that is no longer here.
             cursor = _without_live_nodes(cursor)
-        source.cursor = cursor
-        if source.live:
-            source.reported_ms = now_ms
+        latest_report.cursor = cursor
+        if latest_report.live:
+            latest_report.reported_ms = now_ms
 
     def last_majority_report_ms(self, controllers: Sequence[NodeId]) -> float:
         """Return when this node last had reports from a majority of the controllers.
@@ -124,19 +132,26 @@ class ClusterReportReader:
             for controller in controllers
             if controller in self._report_by_controller
         ]
-        majority = len(controllers) // 2 + 1
-        return sorted(report_times_ms)[-majority] if len(report_times_ms) >= majority else _NEVER
+        majority_count = len(controllers) // 2 + 1
+        return (
+            sorted(report_times_ms)[-majority_count]
+            if len(report_times_ms) >= majority_count
+            else _NEVER
+        )
 
     def expire(self, before_ms: float) -> None:
         """Forget the lists of live nodes from controllers that have not reported since `before_ms`."""
-        for source in self._report_by_controller.values():
-            if source.live and source.reported_ms < before_ms:
-                source.live, source.cursor = (), _without_live_nodes(source.cursor)
+        for latest_report in self._report_by_controller.values():
+            if latest_report.live and latest_report.reported_ms < before_ms:
+                latest_report.live, latest_report.cursor = (
+                    (),
+                    _without_live_nodes(latest_report.cursor),
+                )
                 self._merge_live_nodes()
 
     def _merge_live_nodes(self) -> None:
         self.live_nodes = frozenset().union(
-            *(source.live for source in self._report_by_controller.values())
+            *(latest_report.live for latest_report in self._report_by_controller.values())
         )
 
 

@@ -47,8 +47,8 @@ class SharedGroupTimer:
 
     def _run_round(self) -> None:
         self._timer = None
-        groups = self._groups
+        due_group_ids = self._groups
         self._groups = {}
-        for group_id in groups:
+        for group_id in due_group_ids:
             if self._run_for_group(group_id):
                 self.add(group_id)

@@ -57,10 +57,10 @@ class ReplicationSettings:
     commit_flush_ms: float = 4.0
     """How long the metadata leader waits before it sends a new commit position without entries."""
     data_commit_flush_ms: float = 50.0
-    """The longest such delay for all other groups. The shortest is half of it.
+    """The longest wait before a partition's leader sends a new commit position without entries.
 
-    The next entries usually carry the commit position sooner, and only clients that read from
-    followers wait for it.
+    The shortest wait is half of it. The next entries usually carry the commit position sooner, and
+    only clients that read from followers wait for it.
     """
     retry_interval_ms: float = 400.0
     """How long a leader waits before it repeats an unanswered probe."""

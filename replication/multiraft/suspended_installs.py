@@ -1,9 +1,10 @@
-"""Keeps the staged files of a snapshot install that was interrupted within its history.
+"""Keeps the files of a snapshot install that was interrupted while it received a log's history.
 
-A part of a history is not a usable log, so it cannot replace the log as other partial copies do.
-It is kept for a short time instead, and the leader's next attempt continues it.
+The history holds the log's cleaned records. A part of it is not a usable log, so it cannot replace
+the log as other partial copies do. It is kept for a short time instead, and the leader's next
+attempt continues it.
 
-Invariant: a staged part is continued only by the same leader, with the same history.
+Invariant: a kept part is continued only by the same leader, with the same history.
 Invariant: it is deleted once the log gets entries in another way, so that no erasure misses it.
 """
 
@@ -32,20 +33,24 @@ class _SuspendedInstall:
     group: RaftGroup
     begin: InstallBegin
     installer: LogInstaller | None
-    """The staged copy, or None once another attempt has taken it or its deletion has begun."""
+    """The installer that holds the partly received files.
+
+    It is None once a new install attempt has taken it over, or the deletion of its files has begun.
+    """
     task: asyncio.Task[None] | None = None
 
-    def is_continued_by(self, group: RaftGroup, begin: InstallBegin) -> bool:
+    def is_continued_by(self, group: RaftGroup, begin_message: InstallBegin) -> bool:
         original_begin = self.begin
-        attempt = replace(
-            begin,
+        normalized_begin_message = replace(
+            begin_message,
             install_id=original_begin.install_id,
             term=original_begin.term,
             end=original_begin.end,
         )
         return (
             group is self.group
-            and replace(attempt, unconfirmed=original_begin.unconfirmed) == original_begin
+            and replace(normalized_begin_message, unconfirmed=original_begin.unconfirmed)
+            == original_begin
         )
 
     async def delete(self) -> None:
@@ -82,7 +87,9 @@ class SuspendedInstalls:
             self._install_by_group[group.group_id] = suspended_install
         return suspended_install.task is not None
 
-    async def resume_or_discard(self, group: RaftGroup, begin: InstallBegin) -> LogInstaller | None:
+    async def resume_or_discard(
+        self, group: RaftGroup, begin_message: InstallBegin
+    ) -> LogInstaller | None:
         """Return the installer of the group's interrupted install, if the new attempt can continue it.
 
         Otherwise delete the files of the interrupted install, if any, and return None.
@@ -90,7 +97,9 @@ class SuspendedInstalls:
         if (suspended_install := self._install_by_group.get(group.group_id)) is None:
             return None
         installer = (
-            suspended_install.installer if suspended_install.is_continued_by(group, begin) else None
+            suspended_install.installer
+            if suspended_install.is_continued_by(group, begin_message)
+            else None
         )
         if installer and suspended_install.task:
             suspended_install.installer = None

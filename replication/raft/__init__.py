@@ -50,7 +50,7 @@ The driver's duties
      term;
    - HigherTermSeen when a peer rejects this replica's heartbeat;
    - LeaderAnnounced when a node announces that it leads the group in a later recovery epoch.
-   Reject a heartbeat for which `is_ignored` holds without revealing this replica's term.
+   Reject a heartbeat for which `ignores_sender` holds without revealing this replica's term.
 8. Validate an AppendEntries before stepping it: its entries must be contiguous, and the first must
    begin at `previous`. `AppendReceived.first` refers to the message that was just stepped.
 9. Step ForceMembership only at an operator's request, and only while no majority is live
@@ -62,7 +62,7 @@ The driver's duties
      write effect of this core outstanding in between.
    - Step InstallRequested when part of the log can be repaired in no other way. Step it again if no copy
      arrives.
-   - A receiver rejects a copy from a leader that is not `established` if the receiver
+   - A receiver rejects a copy from a leader without `is_established_leader` if the receiver
      `needs_install`, or if its log extends beyond the copy and may still match the leader's. It
      rejects any copy if that log has more entries of the leader's term.
 10. Step LogReleased when the log was trimmed for any reason other than LogStartCommitted. The

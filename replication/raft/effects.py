@@ -65,9 +65,10 @@ class AppendProposal:
     end: Position
     term: Term
     send_to: tuple[ReplicaId, ...] = ()
-    """The peers that get exactly these entries in one AppendEntries, without a SendEntries.
+    """The peers to which the driver must send these entries at once, in one AppendEntries each.
 
-    The core already counts the entries as sent to them, so no EntriesSent follows.
+    No separate SendEntries effect asks for that. The core already counts the entries as sent to those
+    peers, so the driver must not report EntriesSent.
     """
 
 
@@ -150,9 +151,10 @@ class LogStartCommitted:
 
 @value_object
 class NotifyCommit:
-    """Asks the driver for a CommitFlush event within a few milliseconds.
+    """Asks the driver to send the Raft core a CommitFlush event within a few milliseconds.
 
-    The leader emits this effect when some followers have not been sent the newest commit position.
+    The leader emits this effect when some followers have not been sent the newest commit position,
+    and sends it to them at that event.
     """
 
 

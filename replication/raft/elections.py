@@ -23,7 +23,7 @@ class Campaign:
     """The votes that a candidate has received in one election or pre-vote round.
 
     Invariant: all votes are for `term`. In an election, the candidate's own vote counts only once the
-    write that stores it (`own_write`) is durable.
+    write that stores it (`own_vote_write`) is durable.
     """
 
     __slots__ = ("_granted_votes", "own_vote_write", "pre_vote", "term")

@@ -79,7 +79,7 @@ class Propose:
     span: int
     size_bytes: int
     ready_peers: tuple[ReplicaId, ...] = ()
-    """The peers to which the driver could send the entries in this step."""
+    """The followers to which the driver could send the proposed entries immediately, without queueing."""
 
 
 @value_object
@@ -194,7 +194,10 @@ class LogInstalled:
     terms: tuple[tuple[Term, Position], ...]
     memberships: tuple[tuple[Position, Membership], ...]
     log_starts: tuple[tuple[Position, Position], ...] = ()
-    """(entry position, new start) for each entry that moves the log's start. All are committed."""
+    """The installed log's control entries that trim the log's beginning, all of which are committed.
+
+    Each item is (position of the control entry, new start of the log).
+    """
 
 
 @value_object

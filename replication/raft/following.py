@@ -27,30 +27,30 @@ def receive_entries(state: RaftReplicaState, message: AppendEntries) -> None:
         _reject_append(state, message, LogPosition(state.terms.start.term, state.terms.start.end))
         return
     terms = state.terms
-    previous = message.previous
-    end = terms.end
+    previous_entry_end = message.previous
+    log_end = terms.end
     entries = message.entries
-    is_new_recovery_epoch = recovery_epoch_of(end.term) < recovery_epoch_of(message.term)
+    is_new_recovery_epoch = recovery_epoch_of(log_end.term) < recovery_epoch_of(message.term)
     if is_new_recovery_epoch and not _can_keep_log_after_recovery(state, message):
         state.needs_install = True
         _reject_append(state, message, terms.start)
         return
-    if previous.end == end.end and previous.term == end.term:
+    if previous_entry_end.end == log_end.end and previous_entry_end.term == log_end.term:
         first_new_index = 0
-    elif previous.end < state.commit_end or terms.has_matching_entry(previous):
+    elif previous_entry_end.end < state.commit_end or terms.has_matching_entry(previous_entry_end):
         first_new_index = _skip_known_entries(state, entries)
     else:
-        hint = terms.last_possible_match(previous)
-        if hint is None or hint.end < state.commit_end:
+        last_possible_match = terms.last_possible_match(previous_entry_end)
+        if last_possible_match is None or last_possible_match.end < state.commit_end:
             raise_violation(
                 "a leader's log parts from this one below the commit",
                 append=message,
                 commit_end=state.commit_end,
-                end=end,
+                end=log_end,
             )
-        _reject_append(state, message, hint)
+        _reject_append(state, message, last_possible_match)
         return
-    match_end = entries[-1].end if entries else previous.end
+    match_end = entries[-1].end if entries else previous_entry_end.end
     if not is_new_recovery_epoch:
         match_end = max(match_end, state.commit_end)
     if first_new_index < len(entries):
@@ -89,10 +89,10 @@ def _can_keep_log_after_recovery(state: RaftReplicaState, message: AppendEntries
     """
     terms = state.terms
     commit_end = state.commit_end
-    previous = message.previous
-    if not terms.has_matching_entry(previous):
-        hint = terms.last_possible_match(previous)
-        return hint is not None and hint.end >= commit_end
+    previous_entry_end = message.previous
+    if not terms.has_matching_entry(previous_entry_end):
+        last_possible_match = terms.last_possible_match(previous_entry_end)
+        return last_possible_match is not None and last_possible_match.end >= commit_end
     for entry in message.entries:
         if entry.base >= commit_end:
             break
@@ -145,14 +145,16 @@ def _append_new_entries(
                 state.record_pending_log_start(entry.base, entry.log_start)
 
 
-def _reject_append(state: RaftReplicaState, message: AppendEntries, hint: LogPosition) -> None:
+def _reject_append(
+    state: RaftReplicaState, message: AppendEntries, retry_position_hint: LogPosition
+) -> None:
     state.send(
         AppendEntriesResponse(
             state.replica_id,
             message.sender,
             state.term,
             accepted=False,
-            hint=hint,
+            hint=retry_position_hint,
             refused_end=message.previous.end,
             needs_install=state.needs_install,
         ),

@@ -105,9 +105,11 @@ class RaftLeadership:
         base = state.terms.end.end
         end = Position(base + event.span)
         state.terms.append(state.term, end)
-        send_to = self.flow.choose_peers_for_proposal(base, event)
-        write = state.writes.append(end)
-        state.effects.append(AppendProposal(write, event.token, base, end, state.term, send_to))
+        peers_to_send_to = self.flow.choose_peers_for_proposal(base, event)
+        write_sequence = state.writes.append(end)
+        state.effects.append(
+            AppendProposal(write_sequence, event.token, base, end, state.term, peers_to_send_to)
+        )
         self.flow.send_new_entries()
 
     def propose_log_start(self, start: Position) -> None:
@@ -124,15 +126,15 @@ class RaftLeadership:
         self.own_progress.match = self._state.writes.durable_end
         self.commit_if_quorum()
 
-    def on_append_response(self, answer: AppendEntriesResponse) -> None:
+    def on_append_response(self, response: AppendEntriesResponse) -> None:
         """Handle a peer's response to an AppendEntries of this term."""
-        peer = self.flow.find_peer(answer.sender)
+        peer = self.flow.find_peer(response.sender)
         if peer is None:
             return
-        if not answer.accepted:
-            self.flow.on_append_rejected(peer, answer)
+        if not response.accepted:
+            self.flow.on_append_rejected(peer, response)
             return
-        if self.flow.on_append_accepted(peer, answer.match_end):
+        if self.flow.on_append_accepted(peer, response.match_end):
             self._hand_over_if_ready(peer)
             self.commit_if_quorum()
 
@@ -142,23 +144,23 @@ class RaftLeadership:
         See Raft thesis section 3.6.2.
         """
         state = self._state
-        end = joint_majority_end(
+        majority_end = joint_majority_end(
             [voter.match for voter in self._voters], [voter.match for voter in self._old_voters]
         )
-        if end <= state.commit_end or end <= self.first_position:
+        if majority_end <= state.commit_end or majority_end <= self.first_position:
             return
-        log_start = state.terms.start.end
-        membership_committed = state.advance_commit(end)
+        previous_log_start = state.terms.start.end
+        did_membership_commit = state.advance_commit(majority_end)
         if not self.is_established:
             self._mark_established()
         self.flow.begin_waiting_installs()
-        if state.terms.start.end != log_start:
+        if state.terms.start.end != previous_log_start:
             self.flow.on_log_trimmed()
         memberships = state.memberships
         if memberships.is_committed and memberships.current.joint:
             self._append_membership(leave_joint_consensus(memberships.current))
         if (
-            membership_committed
+            did_membership_commit
             and memberships.is_committed
             and not memberships.current.is_voter(state.replica_id)
         ):
@@ -170,8 +172,8 @@ class RaftLeadership:
         state = self._state
         self.is_established = True
         state.effects.append(LeadershipEstablished(state.term))
-        for context in self._pending_reads.take_deferred_reads():
-            self.begin_read(context)
+        for read_id in self._pending_reads.take_deferred_reads():
+            self.begin_read(read_id)
 
     def _hand_over_after_removal(self) -> None:
         """Hand over leadership, because this leader's removal from the group has committed.
@@ -256,43 +258,43 @@ class RaftLeadership:
 
     # Reads (section 6.4) ----------------------------------------------------------------------
 
-    def begin_read(self, context: int) -> None:
+    def begin_read(self, read_id: int) -> None:
         """Ask the voters to confirm that this replica still leads, for a linearizable read.
 
         The request is deferred until an entry of the leader's term has committed.
         """
         state = self._state
         if not self.is_established:
-            self._refuse_read(self._pending_reads.defer_until_first_commit(context))
+            self._refuse_read(self._pending_reads.defer_until_first_commit(read_id))
             return
         if has_quorum(state.memberships.current, (state.replica_id,)):
-            state.effects.append(ReadReady(context, state.commit_end))
+            state.effects.append(ReadReady(read_id, state.commit_end))
             return
-        self._refuse_read(self._pending_reads.begin(context, state.commit_end))
+        self._refuse_read(self._pending_reads.begin(read_id, state.commit_end))
         for peer in self.flow.peers:
-            self._send_leadership_probe(peer.replica_id, context)
+            self._send_leadership_probe(peer.replica_id, read_id)
 
-    def _send_leadership_probe(self, target_replica: ReplicaId, context: int) -> None:
+    def _send_leadership_probe(self, target_replica: ReplicaId, read_id: int) -> None:
         state = self._state
         if state.memberships.current.is_voter(target_replica):
-            state.send(LeadershipProbe(state.replica_id, target_replica, state.term, context))
+            state.send(LeadershipProbe(state.replica_id, target_replica, state.term, read_id))
 
-    def _refuse_read(self, context: int | None) -> None:
-        if context is not None:
-            self._state.effects.append(ReadRefused(context))
+    def _refuse_read(self, read_id: int | None) -> None:
+        if read_id is not None:
+            self._state.effects.append(ReadRefused(read_id))
 
     def on_leadership_echo(self, echo: LeadershipEcho) -> None:
         """Count a voter's confirmation of this leader, and release the reads that now have a majority."""
         state = self._state
-        for context, commit_end in self._pending_reads.record_confirmation(
+        for read_id, commit_end in self._pending_reads.record_confirmation(
             echo.sender, echo.context, state.replica_id, state.memberships.current
         ):
-            state.effects.append(ReadReady(context, commit_end))
+            state.effects.append(ReadReady(read_id, commit_end))
 
     def refuse_reads(self) -> None:
         """Refuse all pending reads, because leadership has ended."""
-        for context in self._pending_reads.drain():
-            self._refuse_read(context)
+        for read_id in self._pending_reads.drain():
+            self._refuse_read(read_id)
 
     # Liveness of peers ------------------------------------------------------------------------
 
@@ -304,9 +306,9 @@ class RaftLeadership:
     def probe_newly_live_peers(self, previous_live_peers: frozenset[ReplicaId]) -> None:
         """Probe the peers that are live again, because messages to them may have been lost."""
         live_peers = self._state.live_peers
-        newest_read = self._pending_reads.newest
+        newest_read_id = self._pending_reads.newest
         for peer in self.flow.peers:
             if peer.replica_id in live_peers and peer.replica_id not in previous_live_peers:
                 self.flow.on_messages_lost(peer, driver_forgot=False)
-                if newest_read is not None:
-                    self._send_leadership_probe(peer.replica_id, newest_read)
+                if newest_read_id is not None:
+                    self._send_leadership_probe(peer.replica_id, newest_read_id)

@@ -62,10 +62,14 @@ def first_step_towards_membership(current_membership: Membership, target: Member
     return Membership(target.voters, current_membership.voters, target.learners, target.version)
 
 
-def leave_joint_consensus(joint: Membership) -> Membership:
+def leave_joint_consensus(joint_membership: Membership) -> Membership:
     """Return the configuration that ends a joint consensus, in which the old voters no longer count."""
-    invariant(joint.joint, "a configuration to leave is not joint", membership=joint)
-    return Membership(joint.voters, (), joint.learners, joint.version)
+    invariant(
+        joint_membership.joint, "a configuration to leave is not joint", membership=joint_membership
+    )
+    return Membership(
+        joint_membership.voters, (), joint_membership.learners, joint_membership.version
+    )
 
 
 class MembershipHistory:
@@ -90,7 +94,7 @@ class MembershipHistory:
 
     @property
     def before_current(self) -> Membership:
-        """The previous configuration while the current one is uncommitted, else the current one."""
+        """The configuration before the current one while that is uncommitted, else the current one."""
         return self._history[-2][1] if len(self._history) > 1 else self.current
 
     def append(self, offset: Position, membership: Membership) -> None:
@@ -98,10 +102,10 @@ class MembershipHistory:
         self._history.append((offset, membership))
         self.current = membership
 
-    def truncate(self, cut: Position) -> bool:
-        """Forget the configurations from the log position `cut` on. Return whether there were any."""
+    def truncate(self, truncation_position: Position) -> bool:
+        """Forget the configurations from the log position `truncation_position` on. Return whether there were any."""
         previous_length = len(self._history)
-        while len(self._history) > 1 and self._history[-1][0] >= cut:
+        while len(self._history) > 1 and self._history[-1][0] >= truncation_position:
             self._history.pop()
         self.current = self._history[-1][1]
         return len(self._history) < previous_length

@@ -16,7 +16,7 @@ from replication.errors import invariant
 from replication.types import Position, WriteSequence
 
 NO_WRITE = WriteSequence(0)
-"""The value of `Send.after` for a message that waits for no write."""
+"""The write sequence number that means "no write", for a message that need not wait for an fsync."""
 
 
 class PendingWrites:
@@ -43,39 +43,39 @@ class PendingWrites:
     def append(self, end: Position) -> WriteSequence:
         """Record a write that extends the log to `end`, and return the write's sequence number."""
         self._last_write_number += 1
-        write = WriteSequence(self._last_write_number)
-        self._pending_appends.append((write, end))
-        return write
+        write_sequence = WriteSequence(self._last_write_number)
+        self._pending_appends.append((write_sequence, end))
+        return write_sequence
 
-    def truncate(self, cut: Position) -> WriteSequence:
-        """Record a write that removes the entries from `cut` on, and return its sequence number.
+    def truncate(self, truncation_position: Position) -> WriteSequence:
+        """Record a write that removes the entries from `truncation_position` on, and return its sequence number.
 
-        When earlier appends complete, they then count as durable only up to `cut`.
+        When earlier appends complete, they then count as durable only up to `truncation_position`.
         """
         pending_appends = self._pending_appends
-        earliest_cut_write: WriteSequence | None = None
-        while pending_appends and pending_appends[-1][1] >= cut:
+        earliest_truncated_write: WriteSequence | None = None
+        while pending_appends and pending_appends[-1][1] >= truncation_position:
             # The earliest of these writes already makes all of [.., cut) durable.
-            earliest_cut_write = pending_appends.pop()[0]
-        if self.durable_end > cut:
-            self.durable_end = cut
-        elif earliest_cut_write is not None and self.durable_end < cut:
-            pending_appends.append((earliest_cut_write, cut))
+            earliest_truncated_write = pending_appends.pop()[0]
+        if self.durable_end > truncation_position:
+            self.durable_end = truncation_position
+        elif earliest_truncated_write is not None and self.durable_end < truncation_position:
+            pending_appends.append((earliest_truncated_write, truncation_position))
         return self.next_write_number()
 
-    def complete(self, write: WriteSequence) -> bool:
-        """Mark `write` and all earlier writes as durable. Return whether the durable end moved."""
+    def complete(self, write_sequence: WriteSequence) -> bool:
+        """Mark `write_sequence` and all earlier writes as durable. Return whether the durable end moved."""
         invariant(
-            write <= self._last_write_number,
+            write_sequence <= self._last_write_number,
             "a write completed that was never asked for",
-            write=write,
+            write=write_sequence,
             issued=self._last_write_number,
         )
-        if write <= self.durable_write:
+        if write_sequence <= self.durable_write:
             return False
-        self.durable_write = write
+        self.durable_write = write_sequence
         pending_appends = self._pending_appends
-        completed_count = bisect_left(pending_appends, (write + 1,))
+        completed_count = bisect_left(pending_appends, (write_sequence + 1,))
         if completed_count:
             self.durable_end = pending_appends[completed_count - 1][1]
             del pending_appends[:completed_count]
@@ -97,7 +97,7 @@ class PendingWrites:
         return covering_write
 
     def write_if_pending(self, write: WriteSequence) -> WriteSequence:
-        """Return `write` if it is not durable yet, and 0 otherwise."""
+        """Return the given write sequence number if that write is not durable yet, or else NO_WRITE (0)."""
         return write if write > self.durable_write else NO_WRITE
 
     def replace(self, durable_end: Position) -> None:

@@ -58,14 +58,18 @@ class PeerProgress:
         self.match = Position(0)
         self.next = next_position
         self.pending_send_position: LogPosition | None = None
-        """The `previous` of the SendEntries that the driver has not carried out yet."""
+        """The log position after which the leader has asked the driver to send entries to this peer.
+
+        It is None unless such a SendEntries effect is waiting to be carried out.
+        """
         self.probe_in_flight = False
         """In state PROBE, whether a probe has been sent and is not answered yet."""
         self.sent_commit_end = Position(0)
         """The commit position that the peer will know once it has accepted everything sent to it."""
         self.commit_needed_for_install: Position | None = None
-        """In state INSTALL, the commit position at which the install may begin. None once it has
-        begun.
+        """The commit position that the leader must reach before it sends this peer a snapshot install.
+
+        It is set only in state INSTALL, and is None once the install has begun.
         """
         self._inflight_ends_and_sizes: list[tuple[Position, int]] = []
         self.inflight_bytes = 0
@@ -83,11 +87,11 @@ class PeerProgress:
         if match <= self.match:
             return False
         self.match = match
-        inflight = self._inflight_ends_and_sizes
-        acknowledged_count = bisect_left(inflight, (match + 1,))
-        for _, size_bytes in inflight[:acknowledged_count]:
+        inflight_appends = self._inflight_ends_and_sizes
+        acknowledged_count = bisect_left(inflight_appends, (match + 1,))
+        for _, size_bytes in inflight_appends[:acknowledged_count]:
             self.inflight_bytes -= size_bytes
-        del inflight[:acknowledged_count]
+        del inflight_appends[:acknowledged_count]
         return True
 
     def become_probe(self, position: LogPosition) -> None:
@@ -101,13 +105,13 @@ class PeerProgress:
         """Switch to sending pipelined appends from `position`, up to which the peer's log matches."""
         self._reset_state(REPLICATE, position)
 
-    def become_install(self, floor: Position | None) -> None:
+    def become_install(self, required_commit_end: Position | None) -> None:
         """Switch to sending the peer a snapshot install instead of appends.
 
-        The install may begin once the leader's commit position has reached `floor`.
+        The install may begin once the leader's commit position has reached `required_commit_end`.
         """
         self._reset_state(INSTALL, self.next)
-        self.commit_needed_for_install = floor
+        self.commit_needed_for_install = required_commit_end
 
     def _reset_state(self, state: ProgressState, position: LogPosition) -> None:
         self.state = state

@@ -8,24 +8,26 @@ from replication.errors import invariant
 from replication.types import Membership, Position, Replica
 
 
-def end_reached_by_majority(ends: list[Position]) -> Position:
+def end_reached_by_majority(match_ends: list[Position]) -> Position:
     """Return the highest log position that a majority of the voters has reached.
 
-    `ends` has the position of each voter, and is sorted in place.
+    `match_ends` has the position of each voter, and is sorted in place.
     """
-    invariant(ends, "a configuration has no voters")
-    ends.sort()
+    invariant(match_ends, "a configuration has no voters")
+    match_ends.sort()
     # The voters at and above this index are a majority: n - (n - 1) // 2 == n // 2 + 1.
-    return ends[(len(ends) - 1) // 2]
+    return match_ends[(len(match_ends) - 1) // 2]
 
 
-def joint_majority_end(ends: list[Position], old_ends: list[Position]) -> Position:
+def joint_majority_end(
+    voter_match_ends: list[Position], old_voter_match_ends: list[Position]
+) -> Position:
     """Return the highest log position that majorities of both the new and the old voters have reached.
 
-    `old_ends` is empty unless the group is in joint consensus.
+    `old_voter_match_ends` is empty unless the group is in joint consensus.
     """
-    end = end_reached_by_majority(ends)
-    return min(end, end_reached_by_majority(old_ends)) if old_ends else end
+    end = end_reached_by_majority(voter_match_ends)
+    return min(end, end_reached_by_majority(old_voter_match_ends)) if old_voter_match_ends else end
 
 
 def has_quorum(membership: Membership, agreeing_replica_ids: Container[int]) -> bool:

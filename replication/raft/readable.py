@@ -132,7 +132,10 @@ class ReadableReplica:
         return self._leadership.transfer_target if self._leadership is not None else None
 
     def match_ends(self) -> Mapping[ReplicaId, Position]:
-        """Return how far each member has fsynced this leader's log. It is empty on other replicas."""
+        """Return each member's match position, which is how far it has fsynced this leader's log.
+
+        The result is empty if this replica is not the leader.
+        """
         leadership = self._leadership
         if leadership is None:
             return {}

@@ -40,78 +40,78 @@ class PendingReads:
 
     @property
     def newest(self) -> int | None:
-        """The context (identifying number) of the newest read that awaits confirmation, or None."""
+        """The id of the newest linearizable read that waits for a majority to confirm the leader, or None."""
         return next(reversed(self._awaiting_confirmation), None)
 
-    def defer_until_first_commit(self, context: int) -> int | None:
-        """Defer the read `context` until the leader has committed an entry of its own term.
+    def defer_until_first_commit(self, read_id: int) -> int | None:
+        """Defer the linearizable read with the id `read_id` until the leader has committed in its term.
 
-        If an older read was dropped to make room, return that read's context.
+        If an older read was dropped to make room, return that read's id. Otherwise return None.
         """
-        evicted_context = self._evict_if_full(context)
-        self._awaiting_first_commit[context] = None
-        return evicted_context
+        evicted_read_id = self._evict_if_full(read_id)
+        self._awaiting_first_commit[read_id] = None
+        return evicted_read_id
 
     def take_deferred_reads(self) -> tuple[int, ...]:
         """Remove the reads that waited for the leader's first commit, and return them oldest first."""
-        deferred_contexts = tuple(self._awaiting_first_commit)
+        deferred_read_ids = tuple(self._awaiting_first_commit)
         self._awaiting_first_commit = {}
-        return deferred_contexts
+        return deferred_read_ids
 
     def begin(self, context: int, commit_end: Position) -> int | None:
-        """Hold the read `context` until a majority confirms that this replica still leads.
+        """Hold the linearizable read with the id `context` until a majority confirms this leader.
 
-        If there is no room, the oldest read is dropped and its context is returned. That read's
-        requests for confirmation are the most likely to have been lost.
+        The read may then be served at `commit_end`. If there is no room, the oldest read is dropped and
+        its id is returned. That read's requests for confirmation are the most likely to have been lost.
         """
-        evicted_context = self._evict_if_full(context)
+        evicted_read_id = self._evict_if_full(context)
         self._awaiting_confirmation[context] = _PendingRead(commit_end)
-        return evicted_context
+        return evicted_read_id
 
     def record_confirmation(
-        self, sender: ReplicaId, context: int, own_replica_id: ReplicaId, membership: Membership
+        self, sender: ReplicaId, read_id: int, own_replica_id: ReplicaId, membership: Membership
     ) -> list[tuple[int, Position]]:
-        """Record that a voter has confirmed the leader for the read `context`.
+        """Record that the voter `sender` has confirmed the leader for the read with the id `read_id`.
 
-        Return the context and commit position of each read that a majority has now confirmed, oldest
+        Return the id and the commit position of each read that a majority has now confirmed, oldest
         first.
         """
-        read = self._awaiting_confirmation.get(context)
-        if read is None:
+        pending_read = self._awaiting_confirmation.get(read_id)
+        if pending_read is None:
             return []
-        read.confirmed_by[sender] = None
-        read.confirmed_by[own_replica_id] = None
-        if not has_quorum(membership, read.confirmed_by):
+        pending_read.confirmed_by[sender] = None
+        pending_read.confirmed_by[own_replica_id] = None
+        if not has_quorum(membership, pending_read.confirmed_by):
             return []
         confirmed_reads: list[tuple[int, Position]] = []
-        for pending_context in tuple(self._awaiting_confirmation):
+        for pending_read_id in tuple(self._awaiting_confirmation):
             confirmed_reads.append(
-                (pending_context, self._awaiting_confirmation.pop(pending_context).commit_end)
+                (pending_read_id, self._awaiting_confirmation.pop(pending_read_id).commit_end)
             )
-            if pending_context == context:
+            if pending_read_id == read_id:
                 break
         return confirmed_reads
 
     def drain(self) -> tuple[int, ...]:
-        """Remove all waiting reads, and return their contexts (identifying numbers), oldest first."""
-        contexts = (*self._awaiting_confirmation, *self._awaiting_first_commit)
+        """Remove all waiting linearizable reads, and return their ids, oldest first."""
+        read_ids = (*self._awaiting_confirmation, *self._awaiting_first_commit)
         self._awaiting_confirmation = {}
         self._awaiting_first_commit = {}
-        return contexts
+        return read_ids
 
-    def _evict_if_full(self, context: int) -> int | None:
+    def _evict_if_full(self, read_id: int) -> int | None:
         invariant(
-            context not in self._awaiting_first_commit
-            and context not in self._awaiting_confirmation,
+            read_id not in self._awaiting_first_commit
+            and read_id not in self._awaiting_confirmation,
             "a read's context is in use",
-            context=context,
+            context=read_id,
         )
         if len(self._awaiting_first_commit) + len(self._awaiting_confirmation) < self._limit:
             return None
         if self._awaiting_confirmation:
-            evicted_context = next(iter(self._awaiting_confirmation))
-            del self._awaiting_confirmation[evicted_context]
+            evicted_read_id = next(iter(self._awaiting_confirmation))
+            del self._awaiting_confirmation[evicted_read_id]
         else:
-            evicted_context = next(iter(self._awaiting_first_commit))
-            del self._awaiting_first_commit[evicted_context]
-        return evicted_context
+            evicted_read_id = next(iter(self._awaiting_first_commit))
+            del self._awaiting_first_commit[evicted_read_id]
+        return evicted_read_id

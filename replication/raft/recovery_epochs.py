@@ -37,13 +37,13 @@ from replication.raft.messages import Message
 from replication.raft.replica_state import RaftReplicaState
 from replication.types import Membership, ReplicaId, Term
 
-RECOVERY_EPOCH_BITS: Final = 32
+TERM_ELECTION_COUNT_BITS: Final = 32
 """The number of low bits of a term that count elections. No group can hold that many elections."""
 
 
 def recovery_epoch_of(term: Term) -> int:
     """Return the term's recovery epoch: the number of forced recoveries before it, in its upper bits."""
-    return term >> RECOVERY_EPOCH_BITS
+    return term >> TERM_ELECTION_COUNT_BITS
 
 
 def first_term_of_next_epoch(term: Term, replica_id: ReplicaId) -> Term:
@@ -52,7 +52,9 @@ def first_term_of_next_epoch(term: Term, replica_id: ReplicaId) -> Term:
     The new term encodes the replica's id. If an operator mistakenly forces two replicas to recover
     independently, they therefore share no term, and Raft's log matching property still holds.
     """
-    return Term((recovery_epoch_of(term) + 1) << RECOVERY_EPOCH_BITS | (replica_id & 0xFFFF) << 16)
+    return Term(
+        (recovery_epoch_of(term) + 1) << TERM_ELECTION_COUNT_BITS | (replica_id & 0xFFFF) << 16
+    )
 
 
 def newest_recovery_epoch(state: RaftReplicaState) -> int:

@@ -336,10 +336,10 @@ class RaftReplica(ReadableReplica):
         invariant(self._leadership is None, "a leader's log was replaced", event=event)
         state = self._state
         invariant(not state.lost, "a lost replica took a copy", event=event)
-        terms = TermTable(event.start, event.end, event.terms)
-        forgot = state.needs_install
-        state.replace_log(terms, event.memberships, event.log_starts)
-        if forgot and state.vote is None and state.leader is not None:
+        term_table = TermTable(event.start, event.end, event.terms)
+        may_have_lost_vote = state.needs_install
+        state.replace_log(term_table, event.memberships, event.log_starts)
+        if may_have_lost_vote and state.vote is None and state.leader is not None:
             # The replica may have lost a vote of this term along with its log. Record a vote for
             # the leader, so that it cannot vote a second time.
             state.persist_hard_state(state.term, state.leader)
@@ -349,11 +349,11 @@ class RaftReplica(ReadableReplica):
             request_install(self._state)
 
     def _on_log_released(self, event: LogReleased) -> None:
-        start = event.start.end
-        if start > self._state.commit_end:
+        new_log_start = event.start.end
+        if new_log_start > self._state.commit_end:
             # A snapshot covers it: it was known to be committed before this process began.
-            self._state.advance_commit(start)
-        self._state.release_log_below(start)
+            self._state.advance_commit(new_log_start)
+        self._state.release_log_below(new_log_start)
         if self._leadership is not None:
             self._leadership.flow.on_log_trimmed()
 

@@ -110,11 +110,16 @@ class RaftReplicaState:
         self.commit_end: Position = terms.start.end
         self.memberships.commit(self.commit_end)
         self._uncommitted_log_starts: list[tuple[Position, Position]] = list(log_starts)
-        """(entry position, new start) for each uncommitted control entry that moves the log's start.
+        """The uncommitted control entries that will trim the beginning of the log, in log order.
+
+        Each item is (position of the control entry, new start of the log).
         """
         self._hard_state_write = NO_WRITE
         self.announced_term: Term = hard_state.term
-        """The newest term for which a leader was announced. Only its recovery epoch matters."""
+        """The term in which another node has announced itself as this group's leader.
+
+        It only serves to detect a forced recovery, so it is updated only for a later recovery epoch.
+        """
         self.effects: list[Effect] = []
 
     # Hard state and role ----------------------------------------------------------------------
@@ -174,30 +179,35 @@ class RaftReplicaState:
             self.record_pending_log_start(base, body.start)
         return base
 
-    def apply_membership(self, offset: Position, membership: Membership) -> None:
-        """Switch to the configuration in the membership entry that was just appended at `offset`."""
-        self.memberships.append(offset, membership)
+    def apply_membership(self, entry_position: Position, membership: Membership) -> None:
+        """Switch to the configuration in the membership entry that was just appended at `entry_position`."""
+        self.memberships.append(entry_position, membership)
         self.effects.append(MembershipChanged(membership, committed=False))
 
-    def record_pending_log_start(self, offset: Position, start: Position) -> None:
-        """Record that the entry just appended at `offset` moves the log's start when it commits."""
-        self._uncommitted_log_starts.append((offset, start))
+    def record_pending_log_start(self, entry_position: Position, new_log_start: Position) -> None:
+        """Record that the entry just appended at `entry_position` moves the log's start when it commits."""
+        self._uncommitted_log_starts.append((entry_position, new_log_start))
 
-    def truncate(self, cut: Position) -> None:
-        """Remove the entries from `cut` on, and undo any membership changes among them."""
+    def truncate(self, truncation_position: Position) -> None:
+        """Remove the entries from `truncation_position` on, and undo any membership changes among them."""
         invariant(
-            cut >= self.commit_end,
+            truncation_position >= self.commit_end,
             "committed entries would be overwritten",
-            cut=cut,
+            cut=truncation_position,
             commit_end=self.commit_end,
             replica_id=self.replica_id,
             term=self.term,
         )
-        self.terms.truncate(cut)
-        self.effects.append(TruncateLog(self.writes.truncate(cut), cut))
-        while self._uncommitted_log_starts and self._uncommitted_log_starts[-1][0] >= cut:
+        self.terms.truncate(truncation_position)
+        self.effects.append(
+            TruncateLog(self.writes.truncate(truncation_position), truncation_position)
+        )
+        while (
+            self._uncommitted_log_starts
+            and self._uncommitted_log_starts[-1][0] >= truncation_position
+        ):
             self._uncommitted_log_starts.pop()
-        if self.memberships.truncate(cut):
+        if self.memberships.truncate(truncation_position):
             self.effects.append(
                 MembershipChanged(self.memberships.current, committed=self.memberships.is_committed)
             )
@@ -214,13 +224,13 @@ class RaftReplicaState:
         self.commit_end = end
         self.effects.append(CommitAdvanced(end))
         while self._uncommitted_log_starts and self._uncommitted_log_starts[0][0] < end:
-            self._move_start(self._uncommitted_log_starts.pop(0)[1])
+            self._apply_committed_log_start(self._uncommitted_log_starts.pop(0)[1])
         if self.memberships.is_committed or not self.memberships.commit(end):
             return False
         self.effects.append(MembershipChanged(self.memberships.committed, committed=True))
         return True
 
-    def _move_start(self, start: Position) -> None:
+    def _apply_committed_log_start(self, start: Position) -> None:
         if start > self.terms.start.end:
             self.release_log_below(start)
             self.effects.append(LogStartCommitted(start))
@@ -262,4 +272,4 @@ class RaftReplicaState:
         if has_commit_advanced:
             self.effects.append(CommitAdvanced(end))
         for _, start in log_starts:
-            self._move_start(start)
+            self._apply_committed_log_start(start)

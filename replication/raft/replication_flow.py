@@ -37,11 +37,11 @@ class ReplicationFlow:
         """Position of the leader's first entry."""
         self._peer_by_id: dict[ReplicaId, PeerProgress] = {}
         self.peers: tuple[PeerProgress, ...] = ()
-        """All members but the leader, by replica id."""
+        """The replication progress of every member except the leader, ordered by replica id."""
         self._is_commit_flush_requested = False
 
     def find_peer(self, replica_id: ReplicaId) -> PeerProgress | None:
-        """Return the peer with this id, or None."""
+        """Return the leader's record of the replication progress of this peer, or None if it has none."""
         return self._peer_by_id.get(replica_id)
 
     def set_members(self, membership: Membership, next_position: LogPosition) -> None:
@@ -73,7 +73,7 @@ class ReplicationFlow:
         state = self._state
         if event.size_bytes > state.limits.append_bytes_max:
             return ()
-        send_to: list[ReplicaId] = []
+        chosen_peer_ids: list[ReplicaId] = []
         for peer in self.peers:
             if (
                 peer.replica_id in event.ready_peers
@@ -84,8 +84,8 @@ class ReplicationFlow:
             ):
                 peer.record_sent(state.terms.end, event.size_bytes)
                 peer.sent_commit_end = state.commit_end
-                send_to.append(peer.replica_id)
-        return tuple(send_to)
+                chosen_peer_ids.append(peer.replica_id)
+        return tuple(chosen_peer_ids)
 
     def _send_if_ready(self, peer: PeerProgress) -> None:
         if peer.pending_send_position is not None:
@@ -180,25 +180,25 @@ class ReplicationFlow:
         self._send_if_ready(peer)
         return has_match_advanced
 
-    def on_append_rejected(self, peer: PeerProgress, answer: AppendEntriesResponse) -> None:
+    def on_append_rejected(self, peer: PeerProgress, response: AppendEntriesResponse) -> None:
         """Handle a rejected AppendEntries: retry from an earlier position, or start an install."""
-        if answer.needs_install:
+        if response.needs_install:
             self._install_for_damaged_peer(peer)
             return
-        if answer.wants_copy:
+        if response.wants_copy:
             self._install_on_request(peer)
             return
-        if peer.state is INSTALL or answer.refused_end <= peer.match:
+        if peer.state is INSTALL or response.refused_end <= peer.match:
             return
-        if peer.state is PROBE and answer.refused_end != peer.next.end:
+        if peer.state is PROBE and response.refused_end != peer.next.end:
             return
-        point = self._state.terms.next_probe_position(answer.hint)
-        if point is not None and point.end < peer.match:
-            point = self._log_position_at(peer.match)
-        if point is None:
+        probe_position = self._state.terms.next_probe_position(response.hint)
+        if probe_position is not None and probe_position.end < peer.match:
+            probe_position = self._log_position_at(peer.match)
+        if probe_position is None:
             self._begin_install(peer)
             return
-        peer.become_probe(point)
+        peer.become_probe(probe_position)
         self._send_if_ready(peer)
 
     def on_messages_lost(self, peer: PeerProgress, *, driver_forgot: bool) -> None:
@@ -212,11 +212,11 @@ class ReplicationFlow:
         if peer.state is INSTALL:
             return
         if peer.match or peer.state is REPLICATE:
-            point = self._log_position_at(peer.match)
-            if point is None:
+            probe_position = self._log_position_at(peer.match)
+            if probe_position is None:
                 self._begin_install(peer)
                 return
-            peer.become_probe(point)
+            peer.become_probe(probe_position)
         else:
             # The peer's log is unknown, so repeat the probe at the same position.
             peer.become_probe(peer.next)
@@ -242,17 +242,17 @@ class ReplicationFlow:
         """
         if peer.state is INSTALL:
             return
-        floor = self._commit_needed_for_install(peer)
+        required_commit_end = self._commit_needed_for_install(peer)
         peer.match = Position(0)
-        peer.become_install(floor)
+        peer.become_install(required_commit_end)
         self.begin_waiting_installs()
 
     def _install_on_request(self, peer: PeerProgress) -> None:
-        """Start the snapshot install that a follower asked for, if all it acknowledged is committed.
+        """Start the snapshot install that a follower asked for, unless it would lose acknowledged entries.
 
-        The install must contain every entry that the follower acknowledged. If some are not committed
-        yet, the follower keeps replicating and asks again later, because they might never commit
-        without it.
+        An install copies only committed entries, and must contain every entry that the follower has
+        acknowledged. If some of those are not committed yet, the follower keeps replicating and asks
+        again later, because they might never commit without it.
         """
         if (
             peer.state is not INSTALL
@@ -296,7 +296,10 @@ class ReplicationFlow:
     # Sending the commit position ----------------------------------------------------------------
 
     def request_commit_flush(self) -> None:
-        """Ask the driver for a CommitFlush event if a peer would otherwise miss the last commit."""
+        """Ask the driver to have the newest commit position sent soon, if a follower would miss it.
+
+        This emits NotifyCommit, which the driver answers with a CommitFlush event.
+        """
         if self._is_commit_flush_requested:
             return
         commit_end = self._state.commit_end

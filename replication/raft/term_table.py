@@ -97,18 +97,20 @@ class TermTable:
             self._first_positions.append(previous_end.end)
         self.end = LogPosition(term, end)
 
-    def truncate(self, cut: Position) -> None:
-        """Forget the terms of all positions from `cut` on."""
+    def truncate(self, truncation_position: Position) -> None:
+        """Forget the terms of all positions from `truncation_position` on."""
         invariant(
-            self.start.end <= cut <= self.end.end,
+            self.start.end <= truncation_position <= self.end.end,
             "a cut lies outside the log",
-            cut=cut,
+            cut=truncation_position,
             start=self.start,
             end=self.end,
         )
-        keep = bisect_left(self._first_positions, cut)
-        del self._terms[keep:], self._first_positions[keep:]
-        self.end = LogPosition(self._terms[-1], cut) if keep else self.start
+        kept_term_count = bisect_left(self._first_positions, truncation_position)
+        del self._terms[kept_term_count:], self._first_positions[kept_term_count:]
+        self.end = (
+            LogPosition(self._terms[-1], truncation_position) if kept_term_count else self.start
+        )
 
     def without_positions_below(self, start: Position) -> TermTable:
         """Return the table that remains when the positions below `start` are deleted."""
@@ -140,11 +142,11 @@ class TermTable:
         return self.term_at(position.end) == position.term
 
     def last_possible_match(self, position: LogPosition) -> LogPosition | None:
-        """Return the last position at which this log may still match a log that contains `position`.
+        """Return the last point at which this log may still match the leader's log.
 
-        A follower sends the result as a hint when it rejects an append. It is the highest position at
-        or below `position.end` whose term is at or below `position.term`. Return None if that would lie
-        below the log's start.
+        `position` is a (term, end) point in the leader's log. The result is the highest point at or below
+        `position.end` whose term is at or below `position.term`, or None if that would lie below this
+        log's start. A follower sends it as a hint when it rejects an append.
         """
         start = self.start
         if position.end < start.end or position.term < start.term:
@@ -177,12 +179,12 @@ class TermTable:
         if index < 0:
             return start
         term = self._terms[index]
-        run_end = self._end_of_term_at_index(index)
+        term_end = self._end_of_term_at_index(index)
         if term < hint.term:
-            return LogPosition(term, run_end)
+            return LogPosition(term, term_end)
         if hint.end <= self._first_positions[index]:
             return LogPosition(self._terms[index - 1], self._first_positions[index])
-        return LogPosition(term, min(hint.end, run_end))
+        return LogPosition(term, min(hint.end, term_end))
 
     def _end_of_term_at_index(self, index: int) -> Position:
         return (

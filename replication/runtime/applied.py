@@ -84,7 +84,7 @@ class AppliedState(Generic[State, Record]):
         self._on_failure = on_failure
         self.state: State = machine.initial()
         self.end = Position(0)
-        self._end_term = Term(0)
+        self._last_applied_term = Term(0)
         self.failure: StateMachineFailed | None = None
         self._listeners: list[AppliedListener[State, Record]] = []
         self._replay_wakeup = Wakeup()
@@ -94,8 +94,7 @@ class AppliedState(Generic[State, Record]):
         """Whether the snapshot is damaged, so that replay must wait for a snapshot install."""
         self._snapshot_end = Position(0)
         self._is_snapshot_requested = False
-        """Whether to save the intact state because the stored snapshot or applied log is damaged.
-        """
+        """Whether a snapshot must be saved from memory, because the stored snapshot or log is damaged."""
         self._bytes_since_snapshot = self._snapshot_size_bytes = 0
         self._records_since_snapshot = 0
         self._task: Task[None] | None = None
@@ -134,8 +133,8 @@ class AppliedState(Generic[State, Record]):
 
     def save_snapshot_soon(self, end_position: Position) -> bool:
         """Schedule a snapshot. See `SnapshotSource.save_snapshot_soon`."""
-        is_followed = self._task is not None and not self._task.done()
-        if not is_followed or self._needs_install or self.end < end_position:
+        is_replay_running = self._task is not None and not self._task.done()
+        if not is_replay_running or self._needs_install or self.end < end_position:
             return False
         self._is_snapshot_requested = True
         self.wake()
@@ -171,18 +170,20 @@ class AppliedState(Generic[State, Record]):
         position. The state is then kept, because restoring the new log's snapshot would show readers an
         older state.
         """
-        return self._is_log_replaced and self._group.log.term_at(self.end) == self._end_term
+        return (
+            self._is_log_replaced and self._group.log.term_at(self.end) == self._last_applied_term
+        )
 
     async def _restore_snapshot(self) -> None:
         """Load the newest snapshot, or the initial state if the log was never trimmed."""
         if self._matches_new_log():
             self._needs_install = self._is_log_replaced = False
             return
-        generation = self._log_replacement_count
+        initial_replacement_count = self._log_replacement_count
         try:
             snapshot = await self._group.log.load_snapshot()
         except LogCorrupt:
-            if generation == self._log_replacement_count:
+            if initial_replacement_count == self._log_replacement_count:
                 group = self._group
                 if not group.log.needs_install and len(group.membership.replicas()) == 1:
                     raise
@@ -192,21 +193,23 @@ class AppliedState(Generic[State, Record]):
                 self._needs_install = True
                 self._is_log_replaced = False
             return
-        start = self._group.log.start.end
+        log_start = self._group.log.start.end
         state = self._machine.initial()
-        if snapshot is not None and generation == self._log_replacement_count:
+        if snapshot is not None and initial_replacement_count == self._log_replacement_count:
             state = await self._worker.run(partial(self._machine.restore, snapshot[1]))
-        if generation != self._log_replacement_count:
+        if initial_replacement_count != self._log_replacement_count:
             return  # The log was replaced again. `_is_log_replaced` is set, so the loop retries.
         if snapshot is None:
-            invariant(start == 0, "a trimmed log has no snapshot", start=start)
+            invariant(log_start == 0, "a trimmed log has no snapshot", start=log_start)
             self.state, self.end = state, Position(0)
-            self._end_term = Term(0)
+            self._last_applied_term = Term(0)
         else:
             snapshot_end = snapshot[0]
-            invariant(start <= snapshot_end.end, "the snapshot ends below the log", start=start)
+            invariant(
+                log_start <= snapshot_end.end, "the snapshot ends below the log", start=log_start
+            )
             self.state, self.end = state, snapshot_end.end
-            self._end_term = snapshot_end.term
+            self._last_applied_term = snapshot_end.term
         self._needs_install = self._is_log_replaced = False
         self._snapshot_end = self.end
         self._bytes_since_snapshot = self._records_since_snapshot = 0
@@ -215,25 +218,25 @@ class AppliedState(Generic[State, Record]):
 
     async def _apply_chunk(self) -> None:
         group = self._group
-        generation = self._log_replacement_count
-        begin = self.end
-        end = group.commit_end
-        if begin < group.log.start.end:
+        initial_replacement_count = self._log_replacement_count
+        applied_end = self.end
+        commit_end = group.commit_end
+        if applied_end < group.log.start.end:
             # An install replaced the log. `on_log_replaced` follows once that is durable.
             await self._replay_wakeup.wait()
             return
         try:
-            frames = group.log.read_nowait(begin, end, self._limits.chunk_bytes)
+            frames = group.log.read_nowait(applied_end, commit_end, self._limits.chunk_bytes)
             if frames is None:
-                frames = await group.log.read(begin, end, self._limits.chunk_bytes)
+                frames = await group.log.read(applied_end, commit_end, self._limits.chunk_bytes)
         except LogCorrupt:
             await asyncio.sleep(REPAIR_PAUSE_MS / 1_000)
             return
-        if generation != self._log_replacement_count:
+        if initial_replacement_count != self._log_replacement_count:
             return
         entries, _ = self._codec.split(group.creation, frames)
-        invariant(entries, "committed entries can not be read", begin=begin, end=end)
-        invariant(entries[0].base == begin, "entries do not connect", base=entries[0].base)
+        invariant(entries, "committed entries can not be read", begin=applied_end, end=commit_end)
+        invariant(entries[0].base == applied_end, "entries do not connect", base=entries[0].base)
         decode = self._machine.decode
         try:
             records = [(offset, decode(value)) for offset, value in self._codec.values(frames)]
@@ -241,7 +244,7 @@ class AppliedState(Generic[State, Record]):
             # A newer version may have written the record, so this is no defect of the node.
             raise self._record_failure(error) from error
         state = self._machine.replay_all(self.state, records)
-        self.state, self.end, self._end_term = state, entries[-1].end, entries[-1].term
+        self.state, self.end, self._last_applied_term = state, entries[-1].end, entries[-1].term
         self._bytes_since_snapshot += len(frames)
         self._records_since_snapshot += len(records)
         for listener in self._listeners:
@@ -260,19 +263,19 @@ class AppliedState(Generic[State, Record]):
         No records are applied meanwhile.
         """
         self._bytes_since_snapshot = self._records_since_snapshot = 0
-        is_wanted = self._is_snapshot_requested
+        was_requested = self._is_snapshot_requested
         self._is_snapshot_requested = False
         term = self._group.log.term_at(self.end)
         is_newer = self.end > self._snapshot_end
-        if term is None or self._is_log_replaced or not (is_newer or is_wanted):
+        if term is None or self._is_log_replaced or not (is_newer or was_requested):
             return
-        position = LogPosition(term, self.end)
-        data = await self._worker.run(partial(self._machine.snapshot, self.state))
+        snapshot_end = LogPosition(term, self.end)
+        snapshot_data = await self._worker.run(partial(self._machine.snapshot, self.state))
         if self._is_log_replaced or self._group.log.term_at(self.end) != term:
             return  # An install has brought another log meanwhile, with its own snapshot.
         try:
-            await self._group.log.save_snapshot(position, data)
+            await self._group.log.save_snapshot(snapshot_end, snapshot_data)
         except DiskFull:
             return  # Keep the log for now, and retry after another snapshot interval.
-        self._snapshot_end = position.end
-        self._snapshot_size_bytes = len(data)
+        self._snapshot_end = snapshot_end.end
+        self._snapshot_size_bytes = len(snapshot_data)

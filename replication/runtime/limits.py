@@ -15,11 +15,14 @@ class RuntimeLimits:
     queued_commands: int = 10_000
     """The most commands that may wait to be decided. Further ones raise Overloaded."""
     parked_batches: int = 1_000
-    """The most batches that may wait for their commit. At this limit, commands stay queued."""
+    """The most batches of commands that may wait for their commit. At this limit, commands stay queued."""
     batch_commands: int = 1_000
     """The most commands that are decided in one batch."""
     batch_bytes: int = 1 << 20
-    """The size of the records at which a batch is closed. Its last command may exceed this."""
+    """The size in bytes of a batch's encoded records at which no more commands are added to it.
+
+    The last command may take the batch beyond this size.
+    """
     barrier_timeout_ms: int = 30_000
     """How long a command that appended nothing waits for a majority to confirm leadership."""
     chunk_bytes: int = 256 << 10

@@ -66,7 +66,7 @@ class _PendingCommand(Generic[Command]):
 
 @dataclass(slots=True)
 class _CommandOutcome(Generic[Command]):
-    """A command's response or error, which the caller gets once the state behind it is committed."""
+    """A command's response or error, which is held back until the state it was based on is committed."""
 
     pending: _PendingCommand[Command]
     response: object
@@ -134,7 +134,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         self._apply_waiters: list[tuple[Position, Future[None]]] = []
         self._cached_speculative_state: _SpeculativeState[State] | None = None
         self._first_commit_of_term: tuple[Term, Position] | None = None
-        self._drain_scheduled = False
+        self._is_queue_drain_scheduled = False
         self._stopped = False
         self._read_barrier_tasks: dict[Task[None], None] = {}
         self._log_replacement_count = 0
@@ -244,8 +244,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 )
             try:
                 async with asyncio.timeout(timeout_ms / 1_000):
-                    end = await self._group.read_barrier()
-                    await self._wait_until_applied(end)
+                    commit_end = await self._group.read_barrier()
+                    await self._wait_until_applied(commit_end)
             except TimeoutError:
                 raise self._not_leader_error() from None
             self._check_running()
@@ -255,8 +255,10 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     def on_role_changed(self, role: Role, term: Term, leader: NodeId | None) -> None:
         del leader
-        speculation = self._cached_speculative_state
-        if speculation is not None and (role is not Role.LEADER or speculation.term != term):
+        speculative_state = self._cached_speculative_state
+        if speculative_state is not None and (
+            role is not Role.LEADER or speculative_state.term != term
+        ):
             self._cached_speculative_state = None
         self._schedule_drain()
 
@@ -296,13 +298,13 @@ class StateMachineRuntime(Generic[State, Command, Record]):
     # The leader's side.
 
     def _schedule_drain(self) -> None:
-        if not self._drain_scheduled:
-            self._drain_scheduled = True
+        if not self._is_queue_drain_scheduled:
+            self._is_queue_drain_scheduled = True
             asyncio.get_running_loop().call_soon(self._drain_queue)
 
     def _drain_queue(self) -> None:
         """Run the next batch of queued commands, unless too many batches already await their commit."""
-        self._drain_scheduled = False
+        self._is_queue_drain_scheduled = False
         if not self._command_queue:
             return
         if self._stopped or self._group.role is not Role.LEADER:
@@ -311,10 +313,13 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         if self._applied.failure is not None:
             self._fail_queued_commands(self._applied.failure)
             return
-        speculation = self._speculative_state()
-        if speculation is None or len(self._unanswered_batches) >= self._limits.parked_batches:
+        speculative_state = self._speculative_state()
+        if (
+            speculative_state is None
+            or len(self._unanswered_batches) >= self._limits.parked_batches
+        ):
             return  # This runs again once the leader is established or records are applied.
-        self._decide_batch(speculation)
+        self._decide_batch(speculative_state)
         if self._command_queue:
             self._schedule_drain()
 
@@ -342,11 +347,14 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         )
         return self._cached_speculative_state
 
-    def _decide_batch(self, speculation: _SpeculativeState[State]) -> None:
-        """Pass the oldest queued commands to `decide`, and append their records as one log entry."""
-        base = self._group.log.end.end
-        state = speculation.state
-        values = list[bytes]()
+    def _decide_batch(self, speculative_state: _SpeculativeState[State]) -> None:
+        """Run the oldest queued commands through the state machine, and propose their records as one entry.
+
+        If they produce no records, they are answered once a majority has confirmed this leader.
+        """
+        base_position = self._group.log.end.end
+        state = speculative_state.state
+        batch_records = list[bytes]()
         size_bytes = 0
         outcomes: list[_CommandOutcome[Command]] = []
         while self._command_queue and len(outcomes) < self._limits.batch_commands:
@@ -358,43 +366,47 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             try:
                 decision = self._machine.decide(state, pending_command.command)
                 encoded_records = [self._machine.encode(record) for record in decision.records]
-                if values and len(values) + len(encoded_records) > ENTRY_RECORDS_MAX:
+                if batch_records and len(batch_records) + len(encoded_records) > ENTRY_RECORDS_MAX:
                     self._command_queue.appendleft(pending_command)
                     break
                 next_state = state
-                for index, record in enumerate(decision.records, start=base + len(values)):
-                    next_state = self._machine.replay(next_state, record, Position(index))
+                for record_position, record in enumerate(
+                    decision.records, start=base_position + len(batch_records)
+                ):
+                    next_state = self._machine.replay(next_state, record, Position(record_position))
             except Exception as refusal:
                 outcomes.append(_CommandOutcome(pending_command, None, refusal))
                 continue
             state = next_state
-            values += encoded_records
+            batch_records += encoded_records
             size_bytes += sum(len(value) for value in encoded_records)
             pending_command.appended = bool(encoded_records)
             outcomes.append(_CommandOutcome(pending_command, decision.response, None))
-        if values:
-            self._propose_batch(speculation, base, state, values, outcomes)
+        if batch_records:
+            self._propose_batch(speculative_state, base_position, state, batch_records, outcomes)
         elif outcomes:
-            self._start_read_barrier_task(speculation, outcomes)
+            self._start_read_barrier_task(speculative_state, outcomes)
 
     def _propose_batch(
         self,
-        speculation: _SpeculativeState[State],
-        base: Position,
-        state: State,
-        values: list[bytes],
+        speculative_state: _SpeculativeState[State],
+        base_position: Position,
+        state_after_batch: State,
+        encoded_records: list[bytes],
         outcomes: list[_CommandOutcome[Command]],
     ) -> None:
         try:
-            draft = self._codec.records(self._group.creation, values, self._clock.wall_ms())
+            draft = self._codec.records(
+                self._group.creation, encoded_records, self._clock.wall_ms()
+            )
             proposal = self._group.propose(draft)
         except Exception as error:
             for outcome in outcomes:
                 outcome.pending.appended = False
                 _CommandOutcome(outcome.pending, None, error).reply()
             return
-        invariant(proposal.base == base, "an entry went elsewhere", base=proposal.base)
-        speculation.state, speculation.end = state, proposal.end
+        invariant(proposal.base == base_position, "an entry went elsewhere", base=proposal.base)
+        speculative_state.state, speculative_state.end = state_after_batch, proposal.end
         batch = _CommandBatch(proposal, outcomes)
         self._unanswered_batches.append(batch)
         proposal.committed.add_done_callback(
@@ -407,8 +419,8 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         """Handle the commit of a batch's log entry, or fail its commands if the outcome is unknown."""
         if batch not in self._unanswered_batches:
             return
-        error = LeadershipLost(self._group.creation.group_id, batch.proposal.term)
-        failure = error if commit_future.cancelled() else commit_future.exception()
+        leadership_lost_error = LeadershipLost(self._group.creation.group_id, batch.proposal.term)
+        failure = leadership_lost_error if commit_future.cancelled() else commit_future.exception()
         if failure is None:
             batch.committed = True
             self._applied.wake()
@@ -420,7 +432,9 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             and self._cached_speculative_state.term == batch.proposal.term
         ):
             self._cached_speculative_state = None
-        self._fail_batch(batch, failure if isinstance(failure, Exception) else error)
+        self._fail_batch(
+            batch, failure if isinstance(failure, Exception) else leadership_lost_error
+        )
         self._schedule_drain()
 
     def _fail_batch(self, batch: _CommandBatch[Command], error: Exception) -> None:
@@ -444,7 +458,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
                 self._schedule_drain()
 
     def _start_read_barrier_task(
-        self, speculation: _SpeculativeState[State], outcomes: list[_CommandOutcome[Command]]
+        self, speculative_state: _SpeculativeState[State], outcomes: list[_CommandOutcome[Command]]
     ) -> None:
         """Start a task that replies to commands which appended no records.
 
@@ -452,7 +466,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         committed.
         """
         task = start_background(
-            self._reply_after_read_barrier(speculation.term, speculation.end, outcomes),
+            self._reply_after_read_barrier(speculative_state.term, speculative_state.end, outcomes),
             "confirmation of commands",
         )
         self._read_barrier_tasks[task] = None
@@ -503,15 +517,15 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         await waiter
 
     def _wake_apply_waiters(self) -> None:
-        still: list[tuple[Position, Future[None]]] = []
+        remaining_waiters: list[tuple[Position, Future[None]]] = []
         for end, waiter in self._apply_waiters:
             if waiter.done():
                 continue
             if self._applied.end >= end or self._has_ended():
                 waiter.set_result(None)
             else:
-                still.append((end, waiter))
-        self._apply_waiters = still
+                remaining_waiters.append((end, waiter))
+        self._apply_waiters = remaining_waiters
 
     def _has_ended(self) -> bool:
         return self._stopped or self._applied.failure is not None

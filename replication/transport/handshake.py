@@ -81,7 +81,7 @@ def handshake_refusal_reason(
     hello: pb.Hello,
     identity: NodeIdentity,
     expected_node: NodeId | None,
-    known_directories: tuple[DirectoryId, ...],
+    known_directory_ids: tuple[DirectoryId, ...],
 ) -> str | None:
     """Return why this node refuses the sender of `hello`, or None if it accepts the sender.
 
@@ -89,7 +89,7 @@ def handshake_refusal_reason(
         hello: The peer's Hello.
         identity: The identity of this node.
         expected_node: The node that was called, or None on the called side.
-        known_directories: The data directories that Raft configurations name for the peer. It is
+        known_directory_ids: The data directories that Raft configurations name for the peer. It is
             empty if none is known.
     """
     if hello.protocol_version != PROTOCOL_VERSION:
@@ -110,8 +110,8 @@ def handshake_refusal_reason(
             f"node {identity.node_id} to cluster {identity.cluster_id:032x}"
         )
     directory_id = join_128_bits(hello.directory_id_high, hello.directory_id_low)
-    if known_directories and directory_id not in known_directories:
-        directories_text = ", ".join(f"{directory:032x}" for directory in known_directories)
+    if known_directory_ids and directory_id not in known_directory_ids:
+        directories_text = ", ".join(f"{directory:032x}" for directory in known_directory_ids)
         return (
             f"node {hello.node_id} came with data directory {directory_id:032x}, but its replicas "
             f"are in {directories_text}: a blank or foreign disk under an old node id"

@@ -45,8 +45,10 @@ _APPEND_RETRY_PAUSE_S = 0.005
 After about a second of attempts the entries are dropped, and their leader resends them.
 """
 
-_APPENDS_PER_TURN = 128
-"""How many appends are handled before yielding. Thousands may be queued, and heartbeats must run.
+_APPENDS_PER_LOOP_ITERATION_MAX = 128
+"""How many AppendEntries messages are handled before yielding to the event loop.
+
+Thousands may be queued, and heartbeats must still run.
 """
 
 _Request = TypeVar("_Request", pb.ControlRequest, pb.AppendRequest, pb.BulkRequest)
@@ -76,7 +78,7 @@ class _AppendReader:
         self._node_id = node_id
         self._handler = handler
         self._session = session
-        self._appends_until_yield = _APPENDS_PER_TURN
+        self._appends_until_yield = _APPENDS_PER_LOOP_ITERATION_MAX
 
     async def read(self, stream: ServerStream) -> None:
         """Handle incoming AppendEntries until the peer ends the stream or this node closes it.
@@ -89,9 +91,9 @@ class _AppendReader:
         ) is not None and not session_end_future.done():
             attempt_count = 0
             while remaining_appends and not session_end_future.done():
-                is_refused = self._appends_until_yield > 0
-                self._appends_until_yield = _APPENDS_PER_TURN
-                await asyncio.sleep(_APPEND_RETRY_PAUSE_S if is_refused else 0)
+                was_refused_by_handler = self._appends_until_yield > 0
+                self._appends_until_yield = _APPENDS_PER_LOOP_ITERATION_MAX
+                await asyncio.sleep(_APPEND_RETRY_PAUSE_S if was_refused_by_handler else 0)
                 previous_count = len(remaining_appends)
                 remaining_appends = self._pass_appends_to_handler(remaining_appends)
                 attempt_count = attempt_count + 1 if len(remaining_appends) == previous_count else 0
@@ -122,11 +124,11 @@ class _AppendReader:
 
         This stops early if the handler cannot accept one yet, or if the event loop must run other work.
         """
-        for number, append in enumerate(appends):
+        for append_index, append in enumerate(appends):
             if not self._appends_until_yield or not self._handler.handle_append(
                 self._node_id, *wire.read_append_entries(append)
             ):
-                return appends[number:]
+                return appends[append_index:]
             self._appends_until_yield -= 1
         return ()
 
@@ -197,22 +199,22 @@ class InboundStreams:
         await stream.send(
             pb.ControlResponse(hello=self._build_hello_for(node_id)).SerializeToString()
         )
-        replies = ControlReplyOutbox(self._settings.replies_queue_messages_max)
-        session = _InboundSession(replies)
+        reply_outbox = ControlReplyOutbox(self._settings.replies_queue_messages_max)
+        session = _InboundSession(reply_outbox)
         self._end_older_session(self._control_sessions.get(node_id))
-        self._control_sessions[node_id] = (session, replies)
+        self._control_sessions[node_id] = (session, reply_outbox)
         self._on_peer_contact(node_id)
 
         def take(data: bytes) -> bool | None:
             if session.ended.done():
                 return True
-            self._handle_control_request(node_id, replies, data)
+            self._handle_control_request(node_id, reply_outbox, data)
             return None
 
         try:
             await self._serve_session(stream, session, partial(receive_each, stream, take))
         finally:
-            if self._control_sessions.get(node_id) == (session, replies):
+            if self._control_sessions.get(node_id) == (session, reply_outbox):
                 del self._control_sessions[node_id]
                 self._handler.on_inbound_stream_lost(node_id)
 
@@ -221,15 +223,15 @@ class InboundStreams:
         await stream.send(
             pb.AppendResponse(hello=self._build_hello_for(node_id)).SerializeToString()
         )
-        replies = AppendReplyOutbox(self._settings.replies_queue_messages_max)
-        session = _InboundSession(replies)
+        reply_outbox = AppendReplyOutbox(self._settings.replies_queue_messages_max)
+        session = _InboundSession(reply_outbox)
         self._end_older_session(self._append_sessions.get(node_id))
-        self._append_sessions[node_id] = (session, replies)
+        self._append_sessions[node_id] = (session, reply_outbox)
         reader = _AppendReader(node_id, self._handler, session)
         try:
             await self._serve_session(stream, session, partial(reader.read, stream))
         finally:
-            if self._append_sessions.get(node_id) == (session, replies):
+            if self._append_sessions.get(node_id) == (session, reply_outbox):
                 del self._append_sessions[node_id]
 
     async def _serve_bulk(self, stream: ServerStream) -> None:
@@ -241,12 +243,12 @@ class InboundStreams:
             raise _data_loss_error(error) from error
 
     def _handle_control_request(
-        self, node_id: NodeId, replies: ControlReplyOutbox, data: bytes
+        self, node_id: NodeId, reply_outbox: ControlReplyOutbox, data: bytes
     ) -> None:
         request = wire.parse(pb.ControlRequest(), data)
         if request.HasField("heartbeat"):
             heartbeat = heartbeat_from_proto(request.heartbeat)
-            replies.put_heartbeat_response(self._handler.handle_heartbeat(node_id, heartbeat))
+            reply_outbox.put_heartbeat_response(self._handler.handle_heartbeat(node_id, heartbeat))
         for group_id, message in wire.read_control_request(request):
             self._handler.on_message(node_id, group_id, message)
         for announcement in request.announcements:
@@ -313,13 +315,13 @@ class InboundStreams:
         self,
         stream: ServerStream,
         session: _InboundSession,
-        receive: Callable[[], Awaitable[object]],
+        receive_requests: Callable[[], Awaitable[object]],
     ) -> None:
         """Receive requests and send responses on one stream, until it ends, fails or is superseded."""
 
         async def read() -> None:
             try:
-                await receive()
+                await receive_requests()
                 session.finish()
             except CallFailed as failure:
                 session.finish(failure)
@@ -332,15 +334,15 @@ class InboundStreams:
             except CallFailed as failure:
                 session.finish(failure)
 
-        reader = self._tasks.start(read(), f"reader of {stream.call.peer}")
-        writer = self._tasks.start(write(), f"writer to {stream.call.peer}")
-        if reader is None or writer is None:
+        reader_task = self._tasks.start(read(), f"reader of {stream.call.peer}")
+        writer_task = self._tasks.start(write(), f"writer to {stream.call.peer}")
+        if reader_task is None or writer_task is None:
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
         try:
             await session.ended
         finally:
-            await cancel_and_wait(reader)
-            await cancel_and_wait(writer)
+            await cancel_and_wait(reader_task)
+            await cancel_and_wait(writer_task)
 
 
 def _data_loss_error(error: Exception) -> CallFailed:

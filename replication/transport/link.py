@@ -79,17 +79,22 @@ class PeerLink:
         self._control_stream: ClientStream | None = None
         self._append_stream: ClientStream | None = None
         self._try_fallback_address_next = False
-        """Whether to try the fallback address next. Each failed handshake flips this flag."""
+        """Whether the next connection attempt uses the peer's address from this node's settings.
+
+        Each failed handshake switches between that fallback address and the peer's usual address.
+        """
         self._stopping = False
         self._reconnect_requested = asyncio.Event()
 
     def start(self) -> None:
         """Open the streams to the peer in the background, and reopen them whenever they break."""
-        for work, name in (
+        for stream_coroutine, stream_name in (
             (self._keep_control_stream_open(), "control"),
             (self._keep_append_stream_open(), "append"),
         ):
-            task = self._tasks.start(work, f"{name} stream to node {self.node_id}")
+            task = self._tasks.start(
+                stream_coroutine, f"{stream_name} stream to node {self.node_id}"
+            )
             if task is not None:
                 self._stream_tasks.append(task)
 
@@ -131,20 +136,22 @@ class PeerLink:
     def _prepare_channel_and_hello(self) -> tuple[NetworkChannel, pb.Hello] | None:
         """Return a channel to the peer and the Hello to send, or None if the peer's address is unknown.
 
-        The Hello calls the peer a member of this cluster only if the peer itself registered the
-        address.
+        The Hello states that the peer is a member of this cluster only if the peer registered the address
+        itself. An address from the settings may belong to a node of another cluster.
         """
-        fallback = (
+        fallback_address = (
             self._addresses.fallback_address_of(self.node_id)
             if self._try_fallback_address_next
             else None
         )
-        address = fallback or self._addresses.address_of(self.node_id)
+        address = fallback_address or self._addresses.address_of(self.node_id)
         if address is None:
             return None
         known_directories = self._handler.directories_of(self.node_id)
         is_member = (
-            known_directories and not fallback and self._addresses.is_self_registered(self.node_id)
+            known_directories
+            and not fallback_address
+            and self._addresses.is_self_registered(self.node_id)
         )
         hello = build_hello(
             self._identity,
@@ -266,7 +273,7 @@ class PeerLink:
             raise CallFailed(StatusCode.FAILED_PRECONDITION, reason)
 
     async def _send_and_receive(
-        self, stream: ClientStream, outbox: StreamOutbox, answers: Awaitable[None]
+        self, stream: ClientStream, outbox: StreamOutbox, receive_responses: Awaitable[None]
     ) -> None:
         """Send the outbox's messages and receive the responses, until either direction fails."""
 
@@ -276,29 +283,29 @@ class PeerLink:
             except CallFailed:
                 stream.cancel()  # This also ends the receiving side.
 
-        sender = self._tasks.start(send_all(), f"sender to node {self.node_id}")
+        sender_task = self._tasks.start(send_all(), f"sender to node {self.node_id}")
         try:
-            await answers
+            await receive_responses
         finally:
-            await cancel_and_wait(sender)
+            await cancel_and_wait(sender_task)
 
     async def _read_control_responses(self, stream: ClientStream) -> None:
-        stall_s = self._settings.stall_timeout_ms / 1_000
+        stall_timeout_s = self._settings.stall_timeout_ms / 1_000
         loop = asyncio.get_running_loop()
-        async with asyncio.timeout(stall_s) as stall:
+        async with asyncio.timeout(stall_timeout_s) as stall_timeout:
             while (data := await stream.receive()) is not None:
-                stall.reschedule(loop.time() + stall_s)
+                stall_timeout.reschedule(loop.time() + stall_timeout_s)
                 response = wire.parse(pb.ControlResponse(), data)
                 self._handler.on_peer_response(self.node_id)
                 if response.HasField("heartbeat"):
-                    answer = heartbeat_answer_from_proto(response.heartbeat)
-                    self._handler.on_heartbeat_response(self.node_id, answer)
+                    heartbeat_response = heartbeat_answer_from_proto(response.heartbeat)
+                    self._handler.on_heartbeat_response(self.node_id, heartbeat_response)
                 for group_id, message in wire.read_control_reply(response):
                     self._handler.on_message(self.node_id, group_id, message)
 
     def _handle_append_responses(self, data: bytes) -> None:
-        for answer in wire.parse(pb.AppendResponse(), data).responses:
-            group_id, message = wire.read_append_reply(answer)
+        for response_proto in wire.parse(pb.AppendResponse(), data).responses:
+            group_id, message = wire.read_append_reply(response_proto)
             self._handler.on_message(self.node_id, group_id, message)
 
 

@@ -46,7 +46,10 @@ class ReportCursor:
     live_hash: int
     """The hash of the known list of live nodes, or 0 to ask for the list."""
     leaders_end: int
-    """The exclusive end of the known entries in the controller's feed of leaders."""
+    """How many of the controller's numbered leader changes the node already knows.
+
+    The controller's next report continues from this position.
+    """
 
 
 @value_object
@@ -60,7 +63,10 @@ class ClusterReport:
     live_node_ids: tuple[NodeId, ...]
     """The controller and the nodes it is in contact with. Empty if the receiver knows the list."""
     leaders: bytes
-    """The next entries of the feed that `replication.multiraft.directory` defines."""
+    """The leader changes that the receiver does not know yet, as packed (group id, term, node id).
+
+    `replication.multiraft.directory` defines the format.
+    """
     time_ms: int
     """The cluster time in Unix milliseconds, or 0 if it is not confirmed."""
 
@@ -77,13 +83,22 @@ class Heartbeat:
     set_hash: int
     groups: tuple[LedGroup, ...] | None
     sent_ms: int = 0
-    """The elapsed time of the sender's machine. The response echoes it."""
+    """The sender's elapsed-time clock, in milliseconds, when it sent the heartbeat.
+
+    The response echoes it, so that the sender can measure the round trip and compare clocks.
+    """
     durable_lsn: int = 0
     """The durable position of the sender's journal, or 0 if the sender does not report it."""
     changes: tuple[LedGroup, ...] = ()
-    """The changes since the version that the receiver last agreed to. Term 0 removes a group."""
+    """The changes to the list of groups that the sender leads, since the receiver last confirmed it.
+
+    An item with term 0 removes its group from the list.
+    """
     spare: bool = False
-    """Whether the sender has no need of its own to keep the receiver as a neighbour."""
+    """Whether the sender could do without exchanging heartbeats with the receiver.
+
+    If so, this heartbeat is no reason for the receiver to keep the sender as a neighbour.
+    """
     cursor: ReportCursor | None = None
 
 
@@ -99,7 +114,7 @@ class HeartbeatAnswer:
     agreed_set_version: int
     refused: tuple[LedGroup, ...] = ()
     sent_ms: int = 0
-    """The `sent_ms` of the heartbeat."""
+    """The send time that the heartbeat carried, echoed so that its sender can measure the round trip."""
     wall_ms: int = 0
     """The responder's own clock in Unix milliseconds, or 0 if its version does not report it."""
     report: ClusterReport | None = None
@@ -130,7 +145,10 @@ class InstallBegin:
     snapshot_bytes: int | None
     """The size of the snapshot, or None for a log without a snapshot."""
     unconfirmed: bool = False
-    """Whether earlier leaders may have committed entries beyond [start, end)."""
+    """Whether the sender has not yet committed an entry of its own term.
+
+    Earlier leaders may then have committed entries beyond the end of the copied log.
+    """
     history: bytes = b""
     """The manifest of the cleaned records below `start`, if the log has any."""
 
@@ -222,7 +240,7 @@ class PeerHandler(Protocol):
         """Handle a peer's heartbeat, and return the response."""
         ...
 
-    def on_heartbeat_response(self, node_id: NodeId, answer: HeartbeatAnswer) -> None:
+    def on_heartbeat_response(self, node_id: NodeId, response: HeartbeatAnswer) -> None:
         """Handle a peer's response to this node's heartbeat."""
         ...
 
@@ -283,6 +301,6 @@ class PeerHandler(Protocol):
         """
         ...
 
-    async def receive_install(self, node_id: NodeId, bulk: BulkReceiver) -> None:
+    async def receive_install(self, node_id: NodeId, install_stream: BulkReceiver) -> None:
         """Receive a snapshot install."""
         ...

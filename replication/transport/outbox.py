@@ -91,11 +91,11 @@ class ControlReplyOutbox(PeerOutbox):
     def __init__(self, messages_max: int) -> None:
         super().__init__()
         self._messages_max = messages_max
-        self._answer: HeartbeatAnswer | None = None
+        self._heartbeat_response: HeartbeatAnswer | None = None
         self._messages: deque[tuple[GroupId, wire.ControlReply]] = deque()
 
-    def put_heartbeat_response(self, answer: HeartbeatAnswer) -> None:
-        self._answer = answer
+    def put_heartbeat_response(self, response: HeartbeatAnswer) -> None:
+        self._heartbeat_response = response
         self._schedule_send()
 
     def put(self, group_id: GroupId, message: wire.ControlReply) -> None:
@@ -106,18 +106,18 @@ class ControlReplyOutbox(PeerOutbox):
         self._schedule_send()
 
     def take_next_message(self) -> bytes | None:
-        if self._answer is None and not self._messages:
+        if self._heartbeat_response is None and not self._messages:
             return None
         response = pb.ControlResponse()
-        if self._answer is not None:
-            heartbeat_answer_to_proto(self._answer, response.heartbeat)
-            self._answer = None
+        if self._heartbeat_response is not None:
+            heartbeat_answer_to_proto(self._heartbeat_response, response.heartbeat)
+            self._heartbeat_response = None
         for _ in range(min(len(self._messages), _MESSAGES_PER_SEND)):
             wire.add_control_reply(response, *self._messages.popleft())
         return response.SerializeToString()
 
     def clear(self) -> None:
-        self._answer = None
+        self._heartbeat_response = None
         self._messages.clear()
 
 

@@ -152,14 +152,14 @@ class PeerConnections:
                     raise_violation("entries are sent with their frames", group_id=group_id)
                 self.send_entries(node_id, group_id, message, b"")
             case VoteResponse() | LeadershipEcho():
-                replies = self._inbound_streams.control_reply_outbox(node_id)
-                if replies is not None:
-                    replies.put(group_id, message)
+                control_reply_outbox = self._inbound_streams.control_reply_outbox(node_id)
+                if control_reply_outbox is not None:
+                    control_reply_outbox.put(group_id, message)
             case AppendEntriesResponse():
-                answers = self._inbound_streams.append_reply_outbox(node_id)
-                if answers is not None:
-                    answers.put(group_id, message)
-                    self._outboxes_to_flush[node_id] = answers
+                append_reply_outbox = self._inbound_streams.append_reply_outbox(node_id)
+                if append_reply_outbox is not None:
+                    append_reply_outbox.put(group_id, message)
+                    self._outboxes_to_flush[node_id] = append_reply_outbox
             case _:
                 assert_never(message)
 

@@ -32,6 +32,9 @@ class TransportSettings:
     append_queue_bytes_max: int = 8 << 20
     """The most bytes of entries queued per peer, 64 KiB to 1 GiB. At the limit, groups wait."""
     append_message_bytes_max: int = 1 << 20
-    """The size up to which appends of many groups are batched. A single append may be larger."""
+    """The most bytes of entries that are batched into one message on the append stream.
+
+    The batch may span many Raft groups. A single larger AppendEntries is sent on its own.
+    """
     replies_queue_messages_max: int = 50_000
     """The most responses that are queued per stream. Further ones are dropped and counted."""

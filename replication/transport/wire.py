@@ -112,15 +112,24 @@ def encode_append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]
     """Serialize an AppendRequest. The frames are copied only once, into the result."""
     parts: list[bytes] = []
     for group_id, message, frames in appends:
-        wire = mapping.append_entries_to_proto(message)
-        wire.group_id = group_id
-        header = wire.SerializeToString()
+        append_proto = mapping.append_entries_to_proto(message)
+        append_proto.group_id = group_id
+        header = append_proto.SerializeToString()
         if not frames:
             parts += (_APPENDS_TAG, _encode_varint(len(header)), header)
             continue
-        length = _encode_varint(len(frames))
-        size = len(header) + len(_ENTRIES_TAG) + len(length) + len(frames)
-        parts += (_APPENDS_TAG, _encode_varint(size), header, _ENTRIES_TAG, length, frames)
+        frames_length_varint = _encode_varint(len(frames))
+        append_size_bytes = (
+            len(header) + len(_ENTRIES_TAG) + len(frames_length_varint) + len(frames)
+        )
+        parts += (
+            _APPENDS_TAG,
+            _encode_varint(append_size_bytes),
+            header,
+            _ENTRIES_TAG,
+            frames_length_varint,
+            frames,
+        )
     return b"".join(parts)
 
 
@@ -133,9 +142,13 @@ def _encode_varint(value: int) -> bytes:
     return bytes(varint_bytes)
 
 
-def read_append_entries(wire: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
+def read_append_entries(append_proto: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
     """Split a protobuf AppendEntries into its group id, its Raft fields and its unchecked entry bytes."""
-    return GroupId(wire.group_id), mapping.append_entries_from_proto(wire), wire.entries
+    return (
+        GroupId(append_proto.group_id),
+        mapping.append_entries_from_proto(append_proto),
+        append_proto.entries,
+    )
 
 
 def add_append_reply(
@@ -145,9 +158,13 @@ def add_append_reply(
     mapping.append_entries_response_to_proto(message, reply.responses.add()).group_id = group_id
 
 
-def read_append_reply(wire: pb.AppendEntriesResponse) -> tuple[GroupId, AppendEntriesResponse]:
+def read_append_reply(
+    response_proto: pb.AppendEntriesResponse,
+) -> tuple[GroupId, AppendEntriesResponse]:
     """Return the group id and the message of one append response."""
-    return GroupId(wire.group_id), mapping.append_entries_response_from_proto(wire)
+    return GroupId(response_proto.group_id), mapping.append_entries_response_from_proto(
+        response_proto
+    )
 
 
 def encode_bulk_request(message: InstallBegin | InstallChunk) -> bytes:

@@ -72,13 +72,19 @@ class Access:
         self._authenticator = Authenticator(view, clock, random, ports, self.audit)
         self._tasks = TaskOwner(self._on_task_failed)
         self.quotas = Quotas(view, clock)
-        passwords = PasswordChecker(random, worker, self._tasks)
+        password_checker = PasswordChecker(random, worker, self._tasks)
         self.logins = LoginService(
-            settings, view, random, passwords, self._authenticator, self.audit
+            settings, view, random, password_checker, self._authenticator, self.audit
         )
-        parts = (config.authentication, view, self._authenticator, self.quotas, self.audit)
-        self.control = AccessControl(*parts)
-        self.create_session = partial(LoginSession, *parts)
+        access_check_dependencies = (
+            config.authentication,
+            view,
+            self._authenticator,
+            self.quotas,
+            self.audit,
+        )
+        self.control = AccessControl(*access_check_dependencies)
+        self.create_session = partial(LoginSession, *access_check_dependencies)
 
     async def start(self) -> None:
         """Start the background tasks, and return once users can log in."""

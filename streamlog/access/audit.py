@@ -22,12 +22,12 @@ from streamlog.model.redaction import REDACTED, is_secret_name, redact_and_trunc
 
 AGGREGATION_INTERVAL_MS: Final = 60_000
 DISTINCT_EVENTS_MAX: Final = 1_000
-"""The most distinct events per kind, principal and minute. Further ones are only counted."""
+"""The most distinct audit events logged per kind, principal and minute. The rest are only counted."""
 TEXT_CHARACTERS_MAX: Final = 600
-ITEMS_MAX: Final = 1_000
-"""The most items that are logged of a list or a map in a request."""
+LOGGED_ITEMS_PER_FIELD_MAX: Final = 1_000
+"""The most items that the audit log shows of one list or map in a request."""
 
-_Fields = tuple[tuple[str, str], ...]
+_AuditEventFields = tuple[tuple[str, str], ...]
 _LOG = logging.getLogger(__name__)
 
 
@@ -49,7 +49,7 @@ class AccessAudit:
         self._node_id = node_id
         self._clock = clock
         self._write_event = write
-        self._repeat_counts: dict[tuple[str, str], Counter[_Fields]] = {}
+        self._repeat_counts: dict[tuple[str, str], Counter[_AuditEventFields]] = {}
 
     def record_login(self, call: IncomingCall, principal: str, mechanism: str, key_id: str) -> None:
         """Record a successful login."""
@@ -75,39 +75,48 @@ class AccessAudit:
     ) -> None:
         """Record an administrative request and its outcome, unless the request was only a dry run."""
         if self._write_event is not None and not any(
-            getattr(request, preview, False) for preview in ("validate_only", "dry_run")
+            getattr(request, dry_run_field_name, False)
+            for dry_run_field_name in ("validate_only", "dry_run")
         ):
             fields = _event_fields(call, principal=str(call.principal), method=call.method)
             self._write("change", fields, request=_to_redacted_json(request), outcome=outcome)
 
     def flush(self) -> None:
         """Write how often each login or denial was repeated since the last flush, and start over."""
-        repeats = self._repeat_counts
+        repeat_counts = self._repeat_counts
         self._repeat_counts = {}
-        for (event, _), counts in repeats.items():
-            for fields, count in counts.items():
-                if count:
-                    self._write(event, fields, repeated=count)
+        for (event, _), repeat_counts_by_fields in repeat_counts.items():
+            for fields, repeat_count in repeat_counts_by_fields.items():
+                if repeat_count:
+                    self._write(event, fields, repeated=repeat_count)
 
     def _write_unless_repeated(
-        self, event: str, call: IncomingCall, principal: str, **values: str
+        self, event: str, call: IncomingCall, principal: str, **field_values: str
     ) -> bool:
         """Write the event, or only count it if it is a repeat. Return whether it was written."""
-        fields = _event_fields(call, principal=principal, **values)
-        counts = self._repeat_counts.setdefault((event, principal), Counter())
-        if fields in counts or len(counts) >= DISTINCT_EVENTS_MAX:
-            counts[fields if fields in counts else (("principal", principal),)] += 1
+        fields = _event_fields(call, principal=principal, **field_values)
+        repeat_counts_by_fields = self._repeat_counts.setdefault((event, principal), Counter())
+        if fields in repeat_counts_by_fields or len(repeat_counts_by_fields) >= DISTINCT_EVENTS_MAX:
+            repeat_counts_by_fields[
+                fields if fields in repeat_counts_by_fields else (("principal", principal),)
+            ] += 1
             return False
-        counts[fields] = 0
+        repeat_counts_by_fields[fields] = 0
         self._write(event, fields, client_id=_redacted_text(call.client_id))
         return True
 
-    def _write(self, event: str, fields: _Fields, **more: object) -> None:
+    def _write(self, event: str, fields: _AuditEventFields, **more: object) -> None:
         if self._write_event is not None:
             moment = datetime.fromtimestamp(self._clock.wall_ms() / 1_000, UTC)
-            time = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+            timestamp_text = moment.isoformat(timespec="milliseconds").replace("+00:00", "Z")
             self._write_event(
-                {"time": time, "event": event, "node_id": self._node_id, **dict(fields), **more}
+                {
+                    "time": timestamp_text,
+                    "event": event,
+                    "node_id": self._node_id,
+                    **dict(fields),
+                    **more,
+                }
             )
 
 
@@ -115,7 +124,7 @@ def _redacted_text(text: str) -> str:
     return redact_and_truncate(text, TEXT_CHARACTERS_MAX)
 
 
-def _event_fields(call: IncomingCall, **values: str) -> _Fields:
+def _event_fields(call: IncomingCall, **values: str) -> _AuditEventFields:
     values |= {"listener": call.listener, "address": caller_host(call)}
     return tuple((key, _redacted_text(value)) for key, value in values.items() if value)
 
@@ -149,11 +158,18 @@ def _to_redacted_json(value: Any, field: Any = None) -> object:
                 _to_redacted_json(key): REDACTED
                 if is_secret_name(str(key))
                 else _to_redacted_json(value[key])
-                for key in sorted(islice(value, ITEMS_MAX))
+                for key in sorted(islice(value, LOGGED_ITEMS_PER_FIELD_MAX))
             }
         case _:
-            overflow_note = [f"and {len(value) - ITEMS_MAX} more"] if len(value) > ITEMS_MAX else []
+            overflow_note = (
+                [f"and {len(value) - LOGGED_ITEMS_PER_FIELD_MAX} more"]
+                if len(value) > LOGGED_ITEMS_PER_FIELD_MAX
+                else []
+            )
             return [
-                *(_to_redacted_json(element, field) for element in value[:ITEMS_MAX]),
+                *(
+                    _to_redacted_json(element, field)
+                    for element in value[:LOGGED_ITEMS_PER_FIELD_MAX]
+                ),
                 *overflow_note,
             ]

@@ -42,14 +42,20 @@ _SIGNATURE_MECHANISM: Final = "shared access signature"
 CACHE_ENTRIES_MAX: Final = 10_000
 """The most verified JWTs, and the most audited logins, that a node remembers."""
 CACHED_JWT_CHARACTERS_MAX: Final = 16 << 20
-"""The total length of the JWTs whose claims are remembered. One may list hundreds of roles."""
-_PUBLIC_MESSAGES: Final = {
+"""The most characters, in total, of the JWTs whose verified claims a node caches.
+
+The size is limited because one JWT may list hundreds of roles.
+"""
+_CLIENT_MESSAGES_BY_REASON: Final = {
     Reason.AUTHENTICATION_REQUIRED: "the cluster requires a login",
     Reason.AUTHENTICATION_FAILED: "the credentials are wrong, have expired or were revoked",
     Reason.SESSION_EXPIRED: "the session has ended; log in again",
     Reason.AUTHENTICATION_UNAVAILABLE: "the node does not have the keys of the OpenID provider",
 }
-"""The only messages that refused callers receive. The details go to the logs."""
+"""The generic error message that a client gets for each reason of a failed authentication.
+
+The details go only to the logs.
+"""
 
 KeyT = TypeVar("KeyT")
 ValueT = TypeVar("ValueT")
@@ -94,7 +100,10 @@ class Authenticator:
         self._cached_jwt_characters = 0
         self._audited_logins: dict[tuple[str, str, str, str], None] = {}
         self.is_ready = False
-        """Whether the metadata includes all revocations made while the node was down."""
+        """Whether the node may authenticate callers, because its copy of the metadata has caught up.
+
+        The metadata then includes all revocations that were made while the node was down.
+        """
 
     def check_ready(self) -> None:
         """Raise METADATA_UNAVAILABLE unless the node can authenticate callers."""
@@ -139,21 +148,23 @@ class Authenticator:
         signature's resource scope, and must stop using the identity when the signature expires.
         """
         self.check_ready()
-        if (key := self._view.policy.api_keys.get(signature.key_id)) is None:
+        if (api_key := self._view.policy.api_keys.get(signature.key_id)) is None:
             raise self.audit_and_build_login_error(call, "there is no such API key")
-        if not signature.is_signed_with(key):
+        if not signature.is_signed_with(api_key):
             raise self.audit_and_build_login_error(
-                call, f"wrong signature for the {key.key}", key.user
+                call, f"wrong signature for the {api_key.key}", api_key.user
             )
-        if not key.shared_access:
+        if not api_key.shared_access:
             raise self.audit_and_build_login_error(
-                call, f"the {key.key} was created without shared access", key.user
+                call, f"the {api_key.key} was created without shared access", api_key.user
             )
         if signature.expires_at_ms <= self._clock.wall_ms():
             raise self.audit_and_build_login_error(
-                call, f"the signature of the {key.key} has expired", key.user
+                call, f"the signature of the {api_key.key} has expired", api_key.user
             )
-        return self._verify_and_audit(call, AuthenticatedUser(key.user, _SIGNATURE_MECHANISM, key))
+        return self._verify_and_audit(
+            call, AuthenticatedUser(api_key.user, _SIGNATURE_MECHANISM, api_key)
+        )
 
     def _verify_and_audit(
         self, call: IncomingCall, identity: AuthenticatedUser
@@ -162,9 +173,9 @@ class Authenticator:
         self.verify(call, identity)
         key_id = identity.credential.key_id if isinstance(identity.credential, ApiKey) else ""
         if (
-            login := (call.peer, identity.user, identity.mechanism, key_id)
+            login_cache_key := (call.peer, identity.user, identity.mechanism, key_id)
         ) not in self._audited_logins:
-            _put_evicting_oldest(self._audited_logins, login, None)
+            _put_evicting_oldest(self._audited_logins, login_cache_key, None)
             self._audit.record_login(call, USER_PREFIX + identity.user, identity.mechanism, key_id)
         return identity
 
@@ -188,17 +199,25 @@ class Authenticator:
             case ScramCredential() as credential:
                 if credential not in policy.users[user].credentials:
                     raise self.audit_and_build_login_error(call, "the password was changed", user)
-            case ApiKey() as login_key:
-                key = policy.api_keys.get(login_key.key_id)
-                if key is None or (key.user, key.token_hash) != (user, login_key.token_hash):
+            case ApiKey() as api_key_at_login:
+                current_api_key = policy.api_keys.get(api_key_at_login.key_id)
+                if current_api_key is None or (
+                    current_api_key.user,
+                    current_api_key.token_hash,
+                ) != (user, api_key_at_login.token_hash):
                     raise self.audit_and_build_login_error(
-                        call, f"the {login_key.key} was deleted", user
+                        call, f"the {api_key_at_login.key} was deleted", user
                     )
-                if key.expires_at_ms and key.expires_at_ms <= self._clock.wall_ms():
-                    raise self.audit_and_build_login_error(call, f"the {key.key} has expired", user)
-                if identity.mechanism == _SIGNATURE_MECHANISM and not key.shared_access:
+                if (
+                    current_api_key.expires_at_ms
+                    and current_api_key.expires_at_ms <= self._clock.wall_ms()
+                ):
                     raise self.audit_and_build_login_error(
-                        call, f"the {key.key} has lost its shared access", user
+                        call, f"the {current_api_key.key} has expired", user
+                    )
+                if identity.mechanism == _SIGNATURE_MECHANISM and not current_api_key.shared_access:
+                    raise self.audit_and_build_login_error(
+                        call, f"the {current_api_key.key} has lost its shared access", user
                     )
 
     def credential_of(self, user: str, mechanism: str) -> ScramCredential | None:
@@ -212,8 +231,8 @@ class Authenticator:
     def issue_session_token(self, user: str, credential: ScramCredential, lifetime_ms: int) -> str:
         """Issue a session token to a user whose password has been verified."""
         expiry_ms = int(self._clock.monotonic_ms()) + lifetime_ms
-        text = f"{SESSION_TOKEN_PREFIX}{credential.mechanism}:{user}:{expiry_ms}"
-        return f"{text}:{self._session_mac(text, credential)}"
+        token_body = f"{SESSION_TOKEN_PREFIX}{credential.mechanism}:{user}:{expiry_ms}"
+        return f"{token_body}:{self._session_mac(token_body, credential)}"
 
     def audit_and_build_login_error(
         self,
@@ -226,14 +245,14 @@ class Authenticator:
         self._audit.record_refusal(
             "login_refused", call, user and USER_PREFIX + user, detailed_reason
         )
-        return StreamlogError(public_reason, _PUBLIC_MESSAGES[public_reason])
+        return StreamlogError(public_reason, _CLIENT_MESSAGES_BY_REASON[public_reason])
 
     @cached_property
     def _session_key(self) -> bytes:
         return self._random.getrandbits(256).to_bytes(32)
 
-    def _session_mac(self, text: str, credential: ScramCredential | None) -> str:
-        mac_input = f"{text}:{credential.stored_key.hex() if credential else ''}".encode()
+    def _session_mac(self, token_body: str, credential: ScramCredential | None) -> str:
+        mac_input = f"{token_body}:{credential.stored_key.hex() if credential else ''}".encode()
         return hashlib.blake2b(mac_input, key=self._session_key, digest_size=32).hexdigest()
 
     def _identify_by_session_token(self, call: IncomingCall, token: str) -> AuthenticatedUser:
@@ -255,16 +274,18 @@ class Authenticator:
             )
         return AuthenticatedUser(user, mechanism, credential)
 
-    def _identify_by_api_key(self, call: IncomingCall, token: str) -> AuthenticatedUser:
-        token_digest = token_hash(token)
-        key = self._view.policy.api_keys.get(token.removeprefix(API_KEY_PREFIX).partition("_")[0])
-        if key is None:
+    def _identify_by_api_key(self, call: IncomingCall, api_key_secret: str) -> AuthenticatedUser:
+        token_digest = token_hash(api_key_secret)
+        key_record = self._view.policy.api_keys.get(
+            api_key_secret.removeprefix(API_KEY_PREFIX).partition("_")[0]
+        )
+        if key_record is None:
             raise self.audit_and_build_login_error(call, "there is no such API key")
-        if not hmac.compare_digest(token_digest, key.token_hash):
+        if not hmac.compare_digest(token_digest, key_record.token_hash):
             raise self.audit_and_build_login_error(
-                call, f"wrong secret for the {key.key}", key.user
+                call, f"wrong secret for the {key_record.key}", key_record.user
             )
-        return AuthenticatedUser(key.user, "API key", key)
+        return AuthenticatedUser(key_record.user, "API key", key_record)
 
     async def _identify_by_jwt(self, call: IncomingCall, token: str) -> AuthenticatedUser:
         if self._verify_jwt is None:
@@ -305,7 +326,7 @@ def has_credentials(call: IncomingCall) -> bool:
     return bool(call.authorization) or call.principal.kind is PrincipalKind.USER
 
 
-def _put_evicting_oldest(memory: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
-    if len(memory) >= CACHE_ENTRIES_MAX:
-        del memory[next(iter(memory))]
-    memory[key] = value
+def _put_evicting_oldest(bounded_cache: dict[KeyT, ValueT], key: KeyT, value: ValueT) -> None:
+    if len(bounded_cache) >= CACHE_ENTRIES_MAX:
+        del bounded_cache[next(iter(bounded_cache))]
+    bounded_cache[key] = value

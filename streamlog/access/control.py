@@ -47,7 +47,10 @@ from streamlog.model.settings.queue import RECEIVE_WAIT_MS_MAX
 from streamlog.v1.queue_service_pb2 import ReceiveRequest, ReceiveResponse
 
 STREAMS_PER_USER_MAX: Final = 9_000
-"""The most streams of one user. It is below a listener's limit, so an administrator can still connect."""
+"""The most gRPC streams that one user may have open at a node.
+
+It is below a listener's limit, so an administrator can still connect.
+"""
 RECEIVE_METHOD: Final = "/streamlog.v1.QueueService/Receive"
 
 
@@ -80,21 +83,32 @@ class AccessControl:
 
         A method without a rule in RULES is a programming error, and raises.
         """
-        rules = RULES.get(service.name, {})
-        unary = dict(service.unary)
-        streams = dict(service.streams)
-        for name in (*unary, *streams):
-            invariant(name in rules, "a method has no rule", service=service.name, method=name)
-        for name, handler in service.unary.items():
-            if rules[name].quota_kind is QuotaKind.CHANGE:
-                unary[name] = partial(self._call_and_audit, handler)
+        access_rules_by_method = RULES.get(service.name, {})
+        unary_handlers = dict(service.unary)
+        stream_handlers = dict(service.streams)
+        for method_name in (*unary_handlers, *stream_handlers):
+            invariant(
+                method_name in access_rules_by_method,
+                "a method has no rule",
+                service=service.name,
+                method=method_name,
+            )
+        for method_name, handler in service.unary.items():
+            if access_rules_by_method[method_name].quota_kind is QuotaKind.CHANGE:
+                unary_handlers[method_name] = partial(self._call_and_audit, handler)
         if self._is_authentication_on:
-            unary = {name: partial(self._serve_unary, rules[name], unary[name]) for name in unary}
-            streams = {
-                name: partial(self._serve_stream, rules[name], streams[name]) for name in streams
+            unary_handlers = {
+                name: partial(self._serve_unary, access_rules_by_method[name], unary_handlers[name])
+                for name in unary_handlers
+            }
+            stream_handlers = {
+                name: partial(
+                    self._serve_stream, access_rules_by_method[name], stream_handlers[name]
+                )
+                for name in stream_handlers
             }
         admit = partial(self._identify_caller, service.name) if self._is_login_required else None
-        return replace(service, unary=unary, streams=streams, admit=admit)
+        return replace(service, unary=unary_handlers, streams=stream_handlers, admit=admit)
 
     def end_revoked_streams(self, *, rights: bool = False) -> None:
         """End the streams whose login is no longer valid. With `rights`, also recheck the ACLs."""
@@ -160,22 +174,30 @@ class AccessControl:
                 quotas.charge(user, QuotaKind.CHANGE, 1)
             return
         if rule.quota_kind is not QuotaKind.CALL:
-            amounts = {QuotaKind.CHANGE: 1, QuotaKind.PRODUCE: size_bytes, QuotaKind.FETCH: 0}
-            await quotas.take_or_refuse(user, rule.quota_kind, amounts[rule.quota_kind])
+            amounts_by_quota_kind = {
+                QuotaKind.CHANGE: 1,
+                QuotaKind.PRODUCE: size_bytes,
+                QuotaKind.FETCH: 0,
+            }
+            await quotas.take_or_refuse(
+                user, rule.quota_kind, amounts_by_quota_kind[rule.quota_kind]
+            )
 
-    async def _wait_for_quota_in_long_poll(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
+    async def _wait_for_quota_in_long_poll(
+        self, permit: UserPermit, receive_request: ReceiveRequest
+    ) -> bool:
         """Wait until the user's quotas allow a long-polling Receive, and reduce its `wait_ms` to match.
 
         Return False if the poll's whole time passed before the quotas allowed it.
         """
         now_s = asyncio.get_running_loop().time
-        end_s = now_s() + poll.wait_ms / 1_000
+        poll_deadline_s = now_s() + receive_request.wait_ms / 1_000
         try:
-            async with asyncio.timeout_at(end_s):
+            async with asyncio.timeout_at(poll_deadline_s):
                 await permit.take_turn()
         except TimeoutError:
             return False
-        poll.wait_ms = max(1, round(1_000 * (end_s - now_s())))
+        receive_request.wait_ms = max(1, round(1_000 * (poll_deadline_s - now_s())))
         return True
 
     async def _serve_unary(
@@ -185,18 +207,20 @@ class AccessControl:
             return await handler(call, request)
         try:
             original_call, (call, permit) = call, await self._authenticate(rule, call)
-            has_turn = True
+            is_within_quota = True
             user = permit.identity.user
             if self._quotas.has_quota(user):
-                if (poll := _parse_if_long_poll(call, request)) is not None:
-                    has_turn = await self._wait_for_quota_in_long_poll(permit, poll)
-                    request = poll.SerializeToString()
+                if (long_poll_request := _parse_if_long_poll(call, request)) is not None:
+                    is_within_quota = await self._wait_for_quota_in_long_poll(
+                        permit, long_poll_request
+                    )
+                    request = long_poll_request.SerializeToString()
                 else:
                     await self._wait_for_quota(rule, original_call, user, len(request))
                 self._authenticator.verify(original_call, permit.identity)  # It may have expired.
             if rule.permissions:
                 permit.check_request(_parse_request(call, request))
-            if not has_turn:
+            if not is_within_quota:
                 return ReceiveResponse().SerializeToString()
             response = await handler(call, request)
             if (
@@ -325,8 +349,8 @@ def _parse_if_long_poll(call: IncomingCall, request: bytes) -> ReceiveRequest | 
     """Parse the request if it is a QueueService.Receive with a valid, nonzero wait. Else return None."""
     if call.method != RECEIVE_METHOD:
         return None
-    poll = decode_request(ReceiveRequest, request)
-    return poll if 0 < poll.wait_ms <= RECEIVE_WAIT_MS_MAX else None
+    receive_request = decode_request(ReceiveRequest, request)
+    return receive_request if 0 < receive_request.wait_ms <= RECEIVE_WAIT_MS_MAX else None
 
 
 def _parse_request(call: IncomingCall, request: bytes) -> Message:

@@ -42,11 +42,15 @@ LOGINS_PER_ADDRESS_MAX: Final = 20
 """The most concurrent logins from one address."""
 QUEUED_LOGIN_SLOTS_MAX: Final = 256
 QUEUED_SLOTS_PER_ADDRESS_MAX: Final = 16
-"""The most slots for one address's queued logins. The others are left for the Login stream."""
-FAILURES_IN_A_ROW_MAX: Final = 20
-"""After this many failures, an address's waiting logins are no longer exempt from the login timeout.
+"""The most logins from one IP address that `wait_for_slot` lets run at once.
 
-They also count against the limit on connections that have not logged in. See `is_login_queued`.
+The rest of the address's LOGINS_PER_ADDRESS_MAX concurrent logins are left for gRPC's Login stream.
+"""
+FAILURES_IN_A_ROW_MAX: Final = 20
+"""The number of consecutive failed logins at which an IP address is suspected of guessing passwords.
+
+Its waiting logins are then no longer exempt from the login timeout. They also count against the
+limit on connections that have not logged in. See `is_login_queued`.
 """
 LOGIN_TIMEOUT_MS: Final = 5_000
 FAILURE_PAUSE_MS: Final = 100
@@ -60,7 +64,7 @@ class ScramChallenge:
     scram: ScramServer
     credential: ScramCredential
     message: bytes
-    """The server-first-message."""
+    """The challenge to send to the client, which SCRAM calls the server-first-message."""
 
 
 class LoginService:
@@ -88,11 +92,15 @@ class LoginService:
             QUEUED_LOGIN_SLOTS_MAX, QUEUED_SLOTS_PER_ADDRESS_MAX
         )
         self._queued_logins: Counter[tuple[str, str]] = Counter()
-        """The number of logins inside `wait_for_slot`, by listener and peer. A connection may reuse a port."""
+        """The number of logins that are waiting or running in `wait_for_slot`, by listener and peer address.
+
+        It is a count because a new connection may reuse the port of an earlier one.
+        """
         self._failures_by_address: dict[str, int] = {}
-        """The failures since the last success of each address that has queued logins."""
+        """The number of failed logins since the last successful one, for each IP address with queued logins.
+        """
         self._concurrent_login_slots = SharedLimit(LOGINS_MAX)
-        """The login slots. They are divided among addresses, because the user is not yet known."""
+        """The limit on concurrent logins. It is divided among IP addresses, as the user is not yet known."""
 
     async def serve(self, stream: ServerStream) -> None:
         """Serve a Login stream, which runs SCRAM and returns a session token. Raises CallFailed."""
@@ -118,11 +126,11 @@ class LoginService:
         This is for protocols that cannot tell a client to retry later.
         """
         address = caller_host(call)
-        has_turn = False
-        self._queued_logins[key := (call.listener, call.peer)] += 1
+        has_acquired_semaphore = False
+        self._queued_logins[listener_and_peer := (call.listener, call.peer)] += 1
         try:
             await self._queue_semaphore.acquire(address)
-            has_turn = True
+            has_acquired_semaphore = True
             while self._has_no_free_slot(address):
                 await asyncio.sleep(FAILURE_PAUSE_MS / 1_000)
             with self.occupy_slot(call):
@@ -132,18 +140,19 @@ class LoginService:
             self._failures_by_address[address] = self._failures_by_address.get(address, 0) + 1
             raise
         finally:
-            self._queued_logins[key] -= 1
-            if not self._queued_logins[key]:
-                del self._queued_logins[key]
-            if has_turn:
+            self._queued_logins[listener_and_peer] -= 1
+            if not self._queued_logins[listener_and_peer]:
+                del self._queued_logins[listener_and_peer]
+            if has_acquired_semaphore:
                 self._queue_semaphore.release(address)
             if address not in self._queue_semaphore:
                 self._failures_by_address.pop(address, None)
 
     def is_login_queued(self, call: IncomingCall) -> bool:
-        """Return whether a connection's login is in `wait_for_slot`, so that the delay is the node's.
+        """Return whether a connection's login is being delayed by the node's limit on concurrent logins.
 
-        Return False for an address with FAILURES_IN_A_ROW_MAX failures, which may be guessing passwords.
+        That is the case while the login is inside `wait_for_slot`. Return False for an address with
+        FAILURES_IN_A_ROW_MAX failures, which may be guessing passwords.
         """
         return (call.listener, call.peer) in self._queued_logins and (
             self._failures_by_address.get(caller_host(call), 0) < FAILURES_IN_A_ROW_MAX
@@ -232,8 +241,8 @@ class LoginService:
     def _credential_or_decoy(self, user: str, mechanism: str) -> ScramCredential:
         """Return the user's stored credential, or a decoy that hides that the user does not exist."""
         state = self._view.state
-        made_up = decoy_credential(mechanism, user, state.decoy_key if state else b"")
-        return self._authenticator.credential_of(user, mechanism) or made_up
+        decoy = decoy_credential(mechanism, user, state.decoy_key if state else b"")
+        return self._authenticator.credential_of(user, mechanism) or decoy
 
     def _verify_and_audit(
         self, call: IncomingCall, identity: AuthenticatedUser

@@ -24,7 +24,10 @@ from streamlog.model.access.scram import ScramCredential, derive_credential
 
 CACHED_PASSWORDS_MAX: Final = 20_000
 HASHES_PER_JOB: Final = 4
-"""The most passwords per job of the worker. On a busy node, starting a job takes longer than a hash."""
+"""The most passwords that are hashed in one job on the worker thread.
+
+They share a job because, on a busy node, starting a job takes longer than a hash.
+"""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -47,7 +50,7 @@ class PasswordChecker:
         self._tasks = tasks
         self._accepted_password_macs: OrderedDict[bytes, None] = OrderedDict()
         self._pending_checks: deque[_PasswordCheck] = deque()
-        """The waiting checks. The login slots bound their number."""
+        """The password checks that wait to be run. The limit on concurrent logins bounds their number."""
         self._is_running = False
 
     async def check(self, credential: ScramCredential, password: str) -> tuple[bool, float]:

@@ -26,7 +26,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.redaction import redact_and_truncate
 
 CACHED_RESOURCES_MAX: Final = 10_000
-"""The most allowed resources that one call caches."""
+"""The most resources for which one call caches the decision that the ACLs allow access."""
 NAME_CHARACTERS_MAX: Final = 255
 
 
@@ -56,7 +56,10 @@ class UserPermit(Permit):
         self._principals: list[str] = []
         self._allowed_resources: set[str | int] = set()
         self._checked_resources_by_permission: dict[RequiredPermission, list[str | int]] = {}
-        """The resources that the call named last. A stream ends if it loses a permission on them."""
+        """The resources on which each permission was last checked for this call.
+
+        They are checked again when the ACLs change, and a stream ends if its user has lost the permission.
+        """
         self._on_policy_changed: Callable[[], None] | None = None
 
     def allows(self, resource: str | int) -> bool:
@@ -207,20 +210,25 @@ def _resources_needing_permission(
     """Return the distinct resource names or topic ids in a request on which `permission` must be checked."""
     if not permission.field:
         return [ANY]
-    values: list[Any] = [request]
-    path, _, key = permission.field.removesuffix("]").partition("[")
-    for name in path.split("."):
-        values = [value for message in values for value in _field_values(message, name)]
-    if key:
-        values = [map_field[key] for map_field in values if map_field.get(key)]
+    field_values: list[Any] = [request]
+    field_path, _, map_key = permission.field.removesuffix("]").partition("[")
+    for field_name in field_path.split("."):
+        field_values = [
+            value for message in field_values for value in _field_values(message, field_name)
+        ]
+    if map_key:
+        field_values = [map_field[map_key] for map_field in field_values if map_field.get(map_key)]
     if permission.is_pattern:
         try:
-            values = [
-                prefix for pattern in values if pattern for prefix in literal_prefixes(pattern)
+            field_values = [
+                prefix
+                for pattern in field_values
+                if pattern
+                for prefix in literal_prefixes(pattern)
             ]
         except GroupError:
             return []  # The handler refuses it, and says why.
-    return list(dict.fromkeys(values))
+    return list(dict.fromkeys(field_values))
 
 
 def _field_values(message: Any, name: str) -> Iterable[Any]:

@@ -22,7 +22,10 @@ from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 
 CALL_WAIT_MS_MAX: Final = 1_000
-"""A call that would wait longer is refused. Messages on streams wait without a limit."""
+"""The longest time that a call waits for its user's quota before it is refused.
+
+Messages on streams wait without a limit.
+"""
 QUOTA_RECHECK_MS: Final = 250
 """How often a waiting caller checks whether its quota was changed."""
 KEEP_ALIVE_METHODS: Final = frozenset(
@@ -42,10 +45,11 @@ KEEP_ALIVE_METHODS: Final = frozenset(
         "/Kafka/ShareAcknowledge",
     }
 )
-"""The methods that no quota counts, delays or refuses.
+"""The gRPC and Kafka methods that no quota counts, delays or refuses.
 
-They keep a member or a lease alive, or a client needs them to resume that after a lost connection. A
-member commits before it gives up a partition, so OffsetCommit is among them.
+They keep a consumer group's member or a queue's lease alive, or a client needs them to resume that
+after a lost connection. A member commits before it gives up a partition, so OffsetCommit is among
+them.
 """
 
 
@@ -81,17 +85,20 @@ class QuotaLinePosition:
         self._bucket = bucket
         self._get_rate = rate
         self._clock = clock
-        self._total_charged_at_entry = bucket.total_charged
+        self._total_charged_on_arrival = bucket.total_charged
 
     def excess_usage_ahead(self) -> float:
-        """Return how many of the bytes or calls charged before this position are still over the quota."""
+        """Return how much of the usage charged before this caller began to wait is still over the quota.
+
+        The amount is in the quota's unit, such as bytes or calls. At 0, the caller may proceed.
+        """
         if not (rate := self._get_rate()):
             return 0
-        charged_later = self._bucket.total_charged - self._total_charged_at_entry
+        charged_later = self._bucket.total_charged - self._total_charged_on_arrival
         return max(0, -self._bucket.refill(rate, self._clock.monotonic_ms()) - charged_later)
 
     def wait_ms(self) -> int:
-        """Return how long this position must wait at the current rate, or 0 if its turn has come."""
+        """Return how much longer the caller must wait at the quota's current rate, or 0 if it may proceed."""
         return (
             math.ceil(1_000 * excess_usage / self._get_rate())
             if (excess_usage := self.excess_usage_ahead())
@@ -129,61 +136,67 @@ class Quotas:
         finally:
             bucket.waiter_count -= 1
 
-    def try_take(self, user: str, usage: QuotaKind, amount: int) -> bool:
+    def try_take(self, user: str, quota_kind: QuotaKind, amount: int) -> bool:
         """Charge `amount` to the user's quota and return True, or return False if it must wait first."""
-        if rate := self.rate(user, usage):
-            bucket = self._bucket(user, usage)
+        if rate := self.rate(user, quota_kind):
+            bucket = self._bucket(user, quota_kind)
             if bucket.waiter_count or bucket.refill(rate, self._clock.monotonic_ms()) < 0:
                 return False
             bucket.charge(amount)
         return True
 
-    async def take_or_refuse(self, user: str, usage: QuotaKind, amount: int) -> None:
-        """Do as `take` does, but raise QUOTA_EXCEEDED instead of waiting more than CALL_WAIT_MS_MAX."""
+    async def take_or_refuse(self, user: str, quota_kind: QuotaKind, amount: int) -> None:
+        """Wait until the user's earlier usage is within its quota, and then charge `amount` to it.
+
+        Raises QUOTA_EXCEEDED if the wait lasts longer than CALL_WAIT_MS_MAX.
+        """
         try:
             async with asyncio.timeout(CALL_WAIT_MS_MAX / 1_000):
-                await self.take(user, usage, amount)
+                await self.take(user, quota_kind, amount)
         except TimeoutError:
-            raise self.exceeded_error(user, usage) from None
+            raise self.exceeded_error(user, quota_kind) from None
 
-    def exceeded_error(self, user: str, usage: QuotaKind) -> StreamlogError:
+    def exceeded_error(self, user: str, quota_kind: QuotaKind) -> StreamlogError:
         """Return the QUOTA_EXCEEDED error for a user's call, which names the quota and its rate."""
         return StreamlogError(
             Reason.QUOTA_EXCEEDED,
-            f"{user} is over its quota: {usage.value} is {self.rate(user, usage)}",
-            {"quota": usage.value},
+            f"{user} is over its quota: {quota_kind.value} is {self.rate(user, quota_kind)}",
+            {"quota": quota_kind.value},
             retry_after_ms=CALL_WAIT_MS_MAX,
         )
 
-    def position_at_end_of_line(self, user: str, usage: QuotaKind) -> QuotaLinePosition:
-        """Return a place in the quota's queue, behind everything that the user was charged so far."""
-        rate = partial(self.rate, user, usage)
-        return QuotaLinePosition(self._bucket(user, usage), rate, self._clock)
+    def position_at_end_of_line(self, user: str, quota_kind: QuotaKind) -> QuotaLinePosition:
+        """Return an object that says how long a caller who arrives now must wait for the user's quota.
 
-    def charge(self, user: str, usage: QuotaKind, amount: int) -> None:
+        The caller waits until everything that the user was charged so far is within the quota.
+        """
+        get_rate = partial(self.rate, user, quota_kind)
+        return QuotaLinePosition(self._bucket(user, quota_kind), get_rate, self._clock)
+
+    def charge(self, user: str, quota_kind: QuotaKind, amount: int) -> None:
         """Charge `amount` to the user's quota at once. Any excess delays the user's next call."""
-        if rate := self.rate(user, usage):
-            bucket = self._bucket(user, usage)
+        if rate := self.rate(user, quota_kind):
+            bucket = self._bucket(user, quota_kind)
             bucket.refill(rate, self._clock.monotonic_ms())
             bucket.charge(amount)
 
     def drop_idle_buckets(self) -> None:
         """Remove the buckets that are full and unused, because a new bucket starts full anyway."""
-        for key, bucket in list(self._buckets.items()):
-            rate = self.rate(*key)
+        for user_and_quota_kind, bucket in list(self._buckets.items()):
+            rate = self.rate(*user_and_quota_kind)
             is_full = not rate or bucket.refill(rate, self._clock.monotonic_ms()) >= rate
             if is_full and not bucket.waiter_count:
-                del self._buckets[key]
+                del self._buckets[user_and_quota_kind]
 
-    def _bucket(self, user: str, usage: QuotaKind) -> _TokenBucket:
-        if (user, usage) not in self._buckets:  # It begins full, whatever the rate will be.
-            self._buckets[user, usage] = _TokenBucket(math.inf, self._clock.monotonic_ms())
-        return self._buckets[user, usage]
+    def _bucket(self, user: str, quota_kind: QuotaKind) -> _TokenBucket:
+        if (user, quota_kind) not in self._buckets:  # It begins full, whatever the rate will be.
+            self._buckets[user, quota_kind] = _TokenBucket(math.inf, self._clock.monotonic_ms())
+        return self._buckets[user, quota_kind]
 
-    def rate(self, user: str, usage: QuotaKind) -> int:
+    def rate(self, user: str, quota_kind: QuotaKind) -> int:
         """Return the user's limit per second, or 0 if there is none."""
         quota = self._view.policy.quota_of(user)
-        return 0 if quota is None else int(getattr(quota, usage.value))
+        return 0 if quota is None else int(getattr(quota, quota_kind.value))
 
 
 class UserQuotas:
@@ -197,6 +210,6 @@ class UserQuotas:
         self.position_at_end_of_line = partial(quotas.position_at_end_of_line, user)
         self.exceeded_error = partial(quotas.exceeded_error, user)
 
-    def record_throttle_time(self, usage: QuotaKind, pause_ms: int) -> None:
+    def record_throttle_time(self, quota_kind: QuotaKind, pause_ms: int) -> None:
         """Add the throttle time that a client was told to wait to the node's throttling metrics."""
-        self._throttled_ms[usage] += pause_ms
+        self._throttled_ms[quota_kind] += pause_ms

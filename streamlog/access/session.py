@@ -44,7 +44,7 @@ class LoginSession:
         self._is_login_required = authentication == "required"
         self._identity: AuthenticatedUser | None = None
         self._call_by_method: dict[str, IncomingCall] = {}
-        """The last call of each method, which is reused because its permit caches decisions."""
+        """The latest `IncomingCall` of each method. It is reused because its permit caches ACL decisions."""
 
     @property
     def must_log_in(self) -> bool:

@@ -3,8 +3,9 @@
 A producer cannot distinguish a node that throttles it from a dead node. If a Produce stream sets
 `report_throttling`, the node therefore reports each delay, and the client extends its timeouts.
 
-A Consume stream also carries settlements, which must not wait, and the leases of its messages are
-already running. It is therefore only charged here, and waits for its turn before it gets leases.
+A queue's Consume stream is charged here, but never delayed. It also carries the worker's
+acknowledgements, which must not wait, and the leases of its messages are already running. Its
+handler waits for the quota instead, before it leases more messages.
 """
 
 from __future__ import annotations
@@ -48,14 +49,14 @@ class StreamThrottle:
         ):
             return
         size_bytes = len(request) if self._quota_kind is QuotaKind.PRODUCE else 0
-        for usage, amount in ((QuotaKind.CALL, 1), (QuotaKind.PRODUCE, size_bytes)):
-            if amount and not self._quotas.try_take(self._user, usage, amount):
-                take = (
+        for quota_kind, amount in ((QuotaKind.CALL, 1), (QuotaKind.PRODUCE, size_bytes)):
+            if amount and not self._quotas.try_take(self._user, quota_kind, amount):
+                wait_and_charge = (
                     self._wait_and_report_throttling
                     if self._wants_throttling_reports(request)
                     else self._wait_for_quota
                 )
-                await take(usage, amount)
+                await wait_and_charge(quota_kind, amount)
 
     async def wait_to_send(self, response: bytes) -> None:
         """Wait until the user's quota allows a response to be sent, and charge it."""
@@ -75,8 +76,8 @@ class StreamThrottle:
                 return ProduceRequest.FromString(request).report_throttling
         return False
 
-    async def _wait_for_quota(self, usage: QuotaKind, amount: int) -> None:
-        await self._quotas.take(self._user, usage, amount)
+    async def _wait_for_quota(self, quota_kind: QuotaKind, amount: int) -> None:
+        await self._quotas.take(self._user, quota_kind, amount)
 
     async def _wait_and_report_throttling(self, quota_kind: QuotaKind, amount: int) -> None:
         now_s = asyncio.get_running_loop().time

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any, Final
 
-from replication.background import DEFECT_IN
+from replication.background import FAILED_TASK_CONTEXT_KEY
 
 _CALLBACK_RUNNER_FILES: Final = ("asyncio/events.py", "uvloop/cbhandles.pyx")
 _CONNECTION_HANDLER_FILES: Final = re.compile(
@@ -38,12 +38,12 @@ class BackgroundDefect(Exception):
 def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterator[None]:
     """Call `on_defect` on the running loop for each unexpected background exception in the block."""
     loop = asyncio.get_running_loop()
-    handler_before = loop.get_exception_handler()
-    hook_before = threading.excepthook
+    previous_exception_handler = loop.get_exception_handler()
+    previous_thread_hook = threading.excepthook
 
     def on_loop_error(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-        if work := _failed_task_or_callback_name(context):
-            on_defect(BackgroundDefect(work, context["exception"]))
+        if failed_work_description := _failed_task_or_callback_name(context):
+            on_defect(BackgroundDefect(failed_work_description, context["exception"]))
         elif not _is_abandoned_handshake(context):
             loop.default_exception_handler(context)
 
@@ -57,8 +57,8 @@ def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterat
     try:
         yield
     finally:
-        loop.set_exception_handler(handler_before)
-        threading.excepthook = hook_before
+        loop.set_exception_handler(previous_exception_handler)
+        threading.excepthook = previous_thread_hook
 
 
 def _is_abandoned_handshake(context: dict[str, Any]) -> bool:
@@ -72,8 +72,8 @@ def _failed_task_or_callback_name(context: dict[str, Any]) -> str:
 
     Return "" if the report is about something else, such as a single connection.
     """
-    if DEFECT_IN in context:
-        return f"the task {context[DEFECT_IN]!r}"
+    if FAILED_TASK_CONTEXT_KEY in context:
+        return f"the task {context[FAILED_TASK_CONTEXT_KEY]!r}"
     # The other reports are about connections, and about results that nobody waited for any more.
     if not context["message"].startswith("Exception in callback") or "exception" not in context:
         return ""

@@ -19,16 +19,22 @@ from collections.abc import Callable
 from typing import Final
 
 YOUNG_COLLECTION_THRESHOLD: Final = 5_000
-"""The number of new objects between young collections. Python's default of 700 is fewer than one
-message between nodes creates, so a collection would find them all still in use.
+"""The number of new objects after which the garbage collector scans its youngest generation.
+
+One message between nodes creates more objects than Python's default of 700. With the default, a
+collection would therefore find them all still in use.
 """
 UNFROZEN_OBJECTS_MAX: Final = 50_000
-"""The number of old objects above which they are frozen. Visiting this many takes about 30 ms."""
+"""The most objects in the garbage collector's oldest generation before `gc.freeze` is called.
+
+Later collections skip the frozen objects. Visiting this many objects takes about 30 ms.
+"""
 HEAP_GROWTH_FACTOR_MAX: Final = 2
 BLOCKS_PER_REPLICA: Final = 500
-"""The memory blocks that are allowed for each new replica before they count as heap growth.
+"""How many of Python's memory blocks each new replica may add without counting as growth of the heap.
 
-A replica with a queue and a consumer needs about 400.
+Growth of the heap triggers a garbage collection of all objects. A replica with a queue and a
+consumer needs about 400 blocks.
 """
 _OLDEST_GENERATION: Final = 2
 
@@ -48,9 +54,13 @@ class _FreezePolicy:
         if info["generation"] != _OLDEST_GENERATION:
             return
         if phase == "start":
-            new_replicas = max(0, self.count_replicas() - self._replicas_at_full_scan)
-            blocks = sys.getallocatedblocks() - BLOCKS_PER_REPLICA * new_replicas
-            self._is_full_scan = blocks >= HEAP_GROWTH_FACTOR_MAX * self._heap_blocks_at_full_scan
+            new_replica_count = max(0, self.count_replicas() - self._replicas_at_full_scan)
+            adjusted_heap_block_count = (
+                sys.getallocatedblocks() - BLOCKS_PER_REPLICA * new_replica_count
+            )
+            self._is_full_scan = (
+                adjusted_heap_block_count >= HEAP_GROWTH_FACTOR_MAX * self._heap_blocks_at_full_scan
+            )
             if self._is_full_scan:
                 gc.unfreeze()
         elif self._is_full_scan:
@@ -67,11 +77,11 @@ def install_gc_policy() -> None:
     gc.callbacks.append(_FreezePolicy())
 
 
-def set_replica_counter(count: Callable[[], int]) -> None:
+def set_replica_counter(count_replicas: Callable[[], int]) -> None:
     """Give the garbage collection hook, if it is installed, a function that counts the node's replicas.
 
-    The hook uses the count to allow for the memory of new replicas. It may call `count` on any thread.
+    The hook uses the count to allow for the memory of new replicas. It may call `count_replicas` on any thread.
     """
     for callback in gc.callbacks:
         if isinstance(callback, _FreezePolicy):
-            callback.count_replicas = count
+            callback.count_replicas = count_replicas

@@ -48,7 +48,7 @@ from streamlog.adapters.tls.certificates import NodeCertificates
 from streamlog.model.settings.address import CLIENTS_LISTENER, GRPC, KAFKA
 from streamlog.model.settings.node import NodeConfig
 
-PORT_SETTING: Final = "peer.port"
+PEER_PORT_SETTING_NAME: Final = "peer.port"
 UNREACHABLE_REPORT_TTL_MS: Final = 30_000
 """How long another node's report that the peer port is unreachable stays valid.
 
@@ -95,9 +95,11 @@ class NodeNetwork:
         """This node's peer port if another node has recently failed to connect to it, or else None."""
         if self._unreachable_port_report is None:
             return None
-        port, reported_s = self._unreachable_port_report
-        lately = asyncio.get_running_loop().time() - reported_s < UNREACHABLE_REPORT_TTL_MS / 1_000
-        return port if lately else None
+        port, reported_at_s = self._unreachable_port_report
+        is_report_recent = (
+            asyncio.get_running_loop().time() - reported_at_s < UNREACHABLE_REPORT_TTL_MS / 1_000
+        )
+        return port if is_report_recent else None
 
     async def listen(
         self, address: str, services: Sequence[Service], name: str = CLIENTS_LISTENER
@@ -140,18 +142,18 @@ class NodeNetwork:
         self, address: str, services: Sequence[Service]
     ) -> ClientAndPeerListener:
         """Start the main gRPC listener at `address`, and the listener for other nodes at `peer.port`."""
-        bound: asyncio.Future[pb.PeerEndpointResponse]
-        bound = asyncio.get_running_loop().create_future()
+        peer_endpoint_future: asyncio.Future[pb.PeerEndpointResponse]
+        peer_endpoint_future = asyncio.get_running_loop().create_future()
         # Bind the client port first, so that the system cannot choose it as the peer port.
         endpoint_service = Service(
             PEER_SERVICE_NAME,
-            {PEER_ENDPOINT_METHOD: partial(self._handle_peer_endpoint, bound)},
+            {PEER_ENDPOINT_METHOD: partial(self._handle_peer_endpoint, peer_endpoint_future)},
             {},
         )
-        public = await self._open_grpc_listener(
+        client_listener = await self._open_grpc_listener(
             address, [*services, endpoint_service], CLIENTS_LISTENER
         )
-        nodes = PeerPortListener(
+        peer_listener = PeerPortListener(
             _stream_handlers(services),
             _unary_handlers(services),
             self._message_bytes_max + MESSAGE_SLACK_BYTES,
@@ -159,23 +161,25 @@ class NodeNetwork:
             self._config.handshake_timeout_ms,
         )
         try:
-            port = await nodes.acceptor.bind(split_address(address)[0], self._config.peer_port)
+            port = await peer_listener.acceptor.bind(
+                split_address(address)[0], self._config.peer_port
+            )
         except BaseException as error:
-            bound.cancel()
-            await asyncio.gather(nodes.close(0), public.close(0))
+            peer_endpoint_future.cancel()
+            await asyncio.gather(peer_listener.close(0), client_listener.close(0))
             if isinstance(error, OSError):
-                reason = f"{error.strerror} ({PORT_SETTING})"
+                reason = f"{error.strerror} ({PEER_PORT_SETTING_NAME})"
                 raise OSError(error.errno, reason, error.filename) from error
             raise
         endpoint = pb.PeerEndpointResponse(
             port=port,
             version=VERSION,
-            listener_id=nodes.listener_id,
+            listener_id=peer_listener.listener_id,
             tls=self.trust.tls is not None,
             tls_required=self.trust.is_tls_required,
         )
-        bound.set_result(endpoint)
-        return ClientAndPeerListener(public, nodes, endpoint)
+        peer_endpoint_future.set_result(endpoint)
+        return ClientAndPeerListener(client_listener, peer_listener, endpoint)
 
     def connect(self, address: str, node_id: int | None = None) -> PeerChannel:
         return PeerChannel(
@@ -183,17 +187,20 @@ class NodeNetwork:
         )
 
     async def _handle_peer_endpoint(
-        self, bound: asyncio.Future[pb.PeerEndpointResponse], _: IncomingCall, request: bytes
+        self,
+        peer_endpoint_future: asyncio.Future[pb.PeerEndpointResponse],
+        _: IncomingCall,
+        request: bytes,
     ) -> bytes:
         """Tell another node this node's peer port (the call `PeerEndpoint`), once that port is bound."""
         try:
             parsed_request = pb.PeerEndpointRequest.FromString(request)
         except DecodeError as error:
             raise CallFailed(StatusCode.INVALID_ARGUMENT, str(error)) from error
-        await asyncio.wait((bound,))
-        if bound.cancelled():
+        await asyncio.wait((peer_endpoint_future,))
+        if peer_endpoint_future.cancelled():
             raise CallFailed(StatusCode.UNAVAILABLE, "the node is stopping")
-        endpoint = bound.result()
+        endpoint = peer_endpoint_future.result()
         # Anybody can send this report, and it makes the node unready, so a secured node ignores it.
         is_unsecured = not endpoint.tls and self._config.authentication == "off"
         if is_unsecured and parsed_request.unreachable_port == endpoint.port:
@@ -213,7 +220,7 @@ class ClientAndPeerListener:
         self._client_listener = public
         self._peer_listener = nodes
         self.peer_endpoint = bound
-        """The peer endpoint that other nodes are given."""
+        """The answer that other nodes get from the call `PeerEndpoint`: the peer port and how it uses TLS."""
 
     @property
     def address(self) -> str:
@@ -237,12 +244,12 @@ def _unary_handlers(services: Sequence[Service]) -> dict[str, UnaryHandler]:
 def _stream_handlers(services: Sequence[Service]) -> dict[str, StreamHandler]:
     """Return the handlers by "/package.Service/Method", with unary methods wrapped as streams."""
     handlers_by_method: dict[str, StreamHandler] = {
-        method: partial(_serve_unary_as_stream, unary)
-        for method, unary in _unary_handlers(services).items()
+        method: partial(_serve_unary_as_stream, unary_handler)
+        for method, unary_handler in _unary_handlers(services).items()
     }
     for service in services:
-        for name, stream in service.streams.items():
-            handlers_by_method[f"/{service.name}/{name}"] = stream
+        for name, stream_handler in service.streams.items():
+            handlers_by_method[f"/{service.name}/{name}"] = stream_handler
     return handlers_by_method
 
 

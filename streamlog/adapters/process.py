@@ -22,20 +22,21 @@ GIL_SWITCH_INTERVAL_SECONDS = 0.0001
 ms, flushes under load took seconds instead of 0.9 ms.
 """
 
-HEAP_BLOCK_BYTES = 16 << 20
-"""The size of a block that is allocated and freed at startup. glibc then serves smaller blocks from
-its heap, and keeps up to twice this much free there (mallopt(3)). Otherwise each large response is
-built in fresh pages, which doubles its CPU cost.
+MALLOC_WARM_UP_BYTES = 16 << 20
+"""The size of a memory block that is allocated and freed once at startup, to tune glibc's malloc.
+
+glibc then serves all smaller allocations from its heap, and keeps up to twice this much free there
+(mallopt(3)). Otherwise each large response is built in fresh pages, which doubles its CPU cost.
 """
 
 CONNECTIONS_MIN = 128
 """The fewest connections that a node must have descriptors for."""
 OTHER_DESCRIPTORS_MIN = 128
 OTHER_DESCRIPTORS_DIVISOR = 16
-"""The divisor that gives the descriptors reserved for the journal, peer streams and other uses.
+"""The divisor that determines how many file descriptors are not available for client connections.
 
-The reserve is the descriptors not needed for segment files divided by this number, but at least
-OTHER_DESCRIPTORS_MIN.
+Of the descriptors that segment files do not need, one in this many is reserved for the journal,
+connections between nodes and other uses. At least OTHER_DESCRIPTORS_MIN are reserved.
 """
 OUT_OF_DESCRIPTORS_ERRNOS = frozenset({errno.EMFILE, errno.ENFILE})
 """The errors that mean that the process or the machine is temporarily out of descriptors."""
@@ -59,7 +60,7 @@ def run_event_loop(main: Callable[[], Coroutine[Any, Any, Result]]) -> Result:
     """Tune the interpreter, and run the coroutine on uvloop if it is installed, or else on asyncio."""
     sys.setswitchinterval(GIL_SWITCH_INTERVAL_SECONDS)
     install_gc_policy()
-    bytes(HEAP_BLOCK_BYTES)
+    bytes(MALLOC_WARM_UP_BYTES)
     with asyncio.Runner(loop_factory=_loop_factory()) as runner:
         return runner.run(main())
 
@@ -86,8 +87,8 @@ def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
     needed_count = open_files + OTHER_DESCRIPTORS_MIN + (open_connections or CONNECTIONS_MIN)
     soft_limit, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard_limit != resource.RLIM_INFINITY and hard_limit < needed_count:
-        settings = "open.connections or open.files" if open_connections else "open.files"
-        raise TooFewDescriptors(needed_count, hard_limit, settings)
+        setting_names = "open.connections or open.files" if open_connections else "open.files"
+        raise TooFewDescriptors(needed_count, hard_limit, setting_names)
     if soft_limit not in {hard_limit, resource.RLIM_INFINITY}:
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
@@ -97,10 +98,11 @@ def reserve_descriptors(open_files: int, open_connections: int = 0) -> int:
     descriptor_limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if open_connections or descriptor_limit == resource.RLIM_INFINITY:
         return open_connections or CONNECTIONS_MAX
-    remaining_count = descriptor_limit - open_files
+    spare_descriptor_count = descriptor_limit - open_files
     return min(
         CONNECTIONS_MAX,
-        remaining_count - max(OTHER_DESCRIPTORS_MIN, remaining_count // OTHER_DESCRIPTORS_DIVISOR),
+        spare_descriptor_count
+        - max(OTHER_DESCRIPTORS_MIN, spare_descriptor_count // OTHER_DESCRIPTORS_DIVISOR),
     )
 
 
@@ -112,10 +114,10 @@ def count_open_connections(ports: Iterable[int]) -> int:
     """
     connection_count = 0
     port_tuples = {(port,) for port in ports}
-    for descriptor in Path("/proc/self/fd").iterdir():
+    for descriptor_path in Path("/proc/self/fd").iterdir():
         try:
             borrowed_socket = socket.socket(
-                socket.AF_INET, socket.SOCK_STREAM, 0, fileno=int(descriptor.name)
+                socket.AF_INET, socket.SOCK_STREAM, 0, fileno=int(descriptor_path.name)
             )
         except OSError:
             continue  # closed meanwhile
@@ -132,10 +134,10 @@ def count_open_connections(ports: Iterable[int]) -> int:
 
 def stop_event_for_signals() -> asyncio.Event:
     """Install handlers for SIGINT and SIGTERM, and return an `asyncio.Event` that they set."""
-    stop = asyncio.Event()
+    stop_event = asyncio.Event()
     for signal_number in (signal.SIGINT, signal.SIGTERM):
-        _on_signal(signal_number, stop.set)
-    return stop
+        _on_signal(signal_number, stop_event.set)
+    return stop_event
 
 
 def on_reload_signal(callback: Callable[[], None]) -> None:
@@ -163,7 +165,7 @@ def notify_supervisor(state: str) -> None:
             notify_socket.sendto(state.encode(), f"\0{address[1:]}" if is_abstract else address)
 
 
-def stop_when_input_closes(stop: asyncio.Event) -> None:
+def stop_when_input_closes(stop_event: asyncio.Event) -> None:
     """Set the event when standard input closes, which happens when the process that feeds it exits."""
     loop = asyncio.get_running_loop()
     descriptor = sys.stdin.fileno()
@@ -171,6 +173,6 @@ def stop_when_input_closes(stop: asyncio.Event) -> None:
     def readable() -> None:
         if not os.read(descriptor, 4096):
             loop.remove_reader(descriptor)
-            stop.set()
+            stop_event.set()
 
     loop.add_reader(descriptor, readable)

@@ -1,16 +1,21 @@
 """Takes a *cut*: the ends of all partitions and the states of all coordinators, which fit together.
 
+To *pin* a state is to keep a reference to its current, immutable version for the backup to read. A
+partition's *bounds* are the start and end offsets of its committed records.
+
 1. Stored queues and the hubs stop trimming their topics. Scheduled messages are pinned.
 2. The transaction coordinators pause their commits, and finish the commits that they had decided.
-3. Consumer groups and queues are pinned, and then the partitions with transactions give their bounds.
-4. The coordinators continue, and confirm that their pause was unbroken.
-5. The other partitions give their bounds.
-6. The schemas, the erasures, the messaging catalog and the hubs are pinned, and `__mailboxes` gives its ends.
+3. Consumer groups and queues are pinned, and then partitions with transactions report their bounds.
+4. The transaction coordinators resume, and confirm that their pause was not interrupted.
+5. The other partitions report their bounds.
+6. The schemas, the list of erased keys, the messaging catalog and the hubs are pinned, and
+   `__mailboxes` reports its ends.
 
 Invariants:
+
 - Each transaction is committed in all its partitions, groups and queues, or in none.
-- No group or queue has got beyond the end of a partition, and a message that has left a schedule or a
-  queue for a topic is in that topic.
+- No group or queue has got beyond the end of a partition, and a message that has left a schedule or
+  a queue for a topic is in that topic.
 - The schema of every record is in the cut, unless it was deleted.
 """
 
@@ -63,13 +68,13 @@ EXCLUDE_PATTERNS_MAX: Final = 100
 PATTERN_CHARACTERS_MAX: Final = 249
 QUEUE_BOUNDS_ATTEMPTS: Final = 20
 QUEUE_RETRY_S: Final = 0.1
-_BOUNDS = "CutBounds"
-_HOLD = "CutHold"
-_PIN = "CutPin"
-_READ = "CutRead"
-_DRAIN = "CutDrain"
-_PAUSE = "CutPause"
-_RESUME = "CutResume"
+_CUT_BOUNDS_METHOD = "CutBounds"
+_HOLD_TRIMMING_METHOD = "CutHold"
+_CAPTURE_STATE_METHOD_PREFIX = "CutPin"
+_READ_CUT_METHOD = "CutRead"
+_WAIT_FOR_COMMITS_METHOD = "CutDrain"
+_PAUSE_COMMITS_METHOD = "CutPause"
+_RESUME_COMMITS_METHOD = "CutResume"
 
 _AnswerT = TypeVar("_AnswerT")
 _BoundsByPartition = dict[PartitionId, state_pb2.Bounds]
@@ -98,19 +103,27 @@ class BackupCutTaker:
         self._transactions = transactions
         self._captured_states = CapturedBackupStates()
         self._queue_trimming_holds = holds
-        calls.register(_HOLD, pb.HoldQueuesRequest, self._serve_trimming_hold)
-        calls.register(_BOUNDS, BoundsRequest, frames.read_partition_bounds)
+        calls.register(_HOLD_TRIMMING_METHOD, pb.HoldQueuesRequest, self._serve_trimming_hold)
+        calls.register(_CUT_BOUNDS_METHOD, BoundsRequest, frames.read_partition_bounds)
         calls.register(
-            _READ, pb.ReadCutRequest, lambda _, request: self._captured_states.read_page(request)
+            _READ_CUT_METHOD,
+            pb.ReadCutRequest,
+            lambda _, request: self._captured_states.read_page(request),
         )
         for coordinators in sources:
             calls.register(
-                _PIN + coordinators.topic.name,
+                _CAPTURE_STATE_METHOD_PREFIX + coordinators.topic.name,
                 PinRequest,
                 partial(self._captured_states.capture_coordinator_state, coordinators),
             )
-        for step in (_DRAIN, _PAUSE, _RESUME):
-            calls.register(step, PauseRequest, partial(self._serve_commit_pause_step, step))
+        for step_method in (
+            _WAIT_FOR_COMMITS_METHOD,
+            _PAUSE_COMMITS_METHOD,
+            _RESUME_COMMITS_METHOD,
+        ):
+            calls.register(
+                step_method, PauseRequest, partial(self._serve_commit_pause_step, step_method)
+            )
 
     async def take_cut(self, request: pb.TakeCutRequest) -> pb.TakeCutResponse:
         """Take a consistent snapshot ("cut") of all partition ends and coordinator states for a backup.
@@ -122,14 +135,16 @@ class BackupCutTaker:
         cut = pb.TakeCutResponse(
             cut_id=self._random.getrandbits(64), taken_at_ms=self._clock.wall_ms()
         )
-        pin = partial(self._capture_coordinator_states, cut, request.known)
+        capture_states = partial(self._capture_coordinator_states, cut, request.known)
         initial_metadata = await self._cluster.operations.fetch_current_metadata()
         if request.hold_id:
             await self.hold_queue_trimming(pb.HoldQueuesRequest(hold_id=request.hold_id))
-        await pin(initial_metadata, SCHEDULES_TOPIC)
-        pin_groups = partial(pin, initial_metadata, CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC)
+        await capture_states(initial_metadata, SCHEDULES_TOPIC)
+        capture_groups_and_queues = partial(
+            capture_states, initial_metadata, CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC
+        )
         bounds = await self._pin_with_commits_paused(
-            cut.cut_id, initial_metadata, request.excluded, pin_groups
+            cut.cut_id, initial_metadata, request.excluded, capture_groups_and_queues
         )
 
         metadata = await self._cluster.operations.fetch_current_metadata()
@@ -138,11 +153,11 @@ class BackupCutTaker:
             metadata,
             [partition_id for partition_id in included_partitions if partition_id not in bounds],
         )
-        is_first_use = any(
+        was_internal_topic_created = any(
             name in metadata.topics_by_name and name not in initial_metadata.topics_by_name
             for name in (CONSUMER_OFFSETS_TOPIC, TRANSACTIONS_TOPIC)
         )
-        if is_first_use or any(
+        if was_internal_topic_created or any(
             partition_bounds.has_transactions for partition_bounds in other_bounds.values()
         ):
             raise leader_unavailable_error(
@@ -151,7 +166,7 @@ class BackupCutTaker:
         earlier_mailbox_bounds = await self._fetch_bounds(
             metadata, _partition_ids_of(metadata.topics_by_name.get(MAILBOXES_TOPIC))
         )
-        await pin(
+        await capture_states(
             await self._cluster.operations.fetch_current_metadata(),
             SCHEMAS_TOPIC,
             ERASURES_TOPIC,
@@ -177,9 +192,9 @@ class BackupCutTaker:
         access_pieces = (
             state_pb2.State(access=entries_to_proto([entry])) for entry in metadata.access.values()
         )
-        for source, pieces in (("topics", topics), ("access", access_pieces)):
-            cut.versions[source] = str(cut.cut_id)
-            self._captured_states.add(source, cut.cut_id, pieces)
+        for source_name, pieces in (("topics", topics), ("access", access_pieces)):
+            cut.versions[source_name] = str(cut.cut_id)
+            self._captured_states.add(source_name, cut.cut_id, pieces)
         return cut
 
     async def read_cut(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
@@ -188,13 +203,15 @@ class BackupCutTaker:
         topic = self._cluster.view.topic(topic_name) if is_internal(topic_name) else None
         for partition_id in _partition_ids_of(topic):
             if str(partition_id[1]) == partition_number:
-                return await self._calls.call(partition_id, _READ, request, pb.ReadCutResponse)
+                return await self._calls.call(
+                    partition_id, _READ_CUT_METHOD, request, pb.ReadCutResponse
+                )
         return await self._captured_states.read_page(request)
 
     async def hold_queue_trimming(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
-        """Begin, renew or end a backup's hold on queues and MQTT backlogs.
+        """Begin, renew or end a period in which queues and MQTT backlogs keep consumed messages for a backup.
 
-        While the hold lasts, they delete no consumed messages from their topics.
+        During such a hold, they delete no consumed messages from their topics.
         """
         view = self._cluster.view
         if view.topic(MESSAGING_TOPIC):  # Otherwise some nodes may be too old to know the call.
@@ -204,7 +221,9 @@ class BackupCutTaker:
                     for name in (QUEUES_TOPIC, MESSAGING_TOPIC, SESSIONS_TOPIC)
                     for partition_id in _partition_ids_of(view.topic(name))
                 ],
-                lambda partition_id: self._calls.call(partition_id, _HOLD, request, Done),
+                lambda partition_id: self._calls.call(
+                    partition_id, _HOLD_TRIMMING_METHOD, request, Done
+                ),
             )
         return pb.HoldQueuesResponse()
 
@@ -221,7 +240,7 @@ class BackupCutTaker:
         cut_id: int,
         metadata: MetadataState,
         excluded_patterns: Sequence[str],
-        pin_groups: Callable[[], Awaitable[None]],
+        capture_groups_and_queues: Callable[[], Awaitable[None]],
     ) -> _BoundsByPartition:
         """Pause transaction commits, and meanwhile capture the state of consumer groups and queues.
 
@@ -231,7 +250,7 @@ class BackupCutTaker:
         if not coordinator_partitions or not (
             included_partitions := await _partitions_to_save(metadata, excluded_patterns)
         ):
-            await pin_groups()
+            await capture_groups_and_queues()
             return {}
 
         async def tell(step: str) -> None:
@@ -242,17 +261,21 @@ class BackupCutTaker:
             )
 
         # While a leader is missing, the cut fails here, and delays no commit.
-        pinned_topics = map(metadata.topics_by_name.get, (CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC))
+        group_and_queue_topics = map(
+            metadata.topics_by_name.get, (CONSUMER_OFFSETS_TOPIC, QUEUES_TOPIC)
+        )
         group_partitions = [
-            partition_id for topic in pinned_topics for partition_id in _partition_ids_of(topic)
+            partition_id
+            for topic in group_and_queue_topics
+            for partition_id in _partition_ids_of(topic)
         ]
         probed_bounds = await self._fetch_bounds(
             metadata, [*included_partitions, *group_partitions], is_probe=True
         )
-        await tell(_DRAIN)
+        await tell(_WAIT_FOR_COMMITS_METHOD)
         try:
-            await tell(_PAUSE)
-            await pin_groups()
+            await tell(_PAUSE_COMMITS_METHOD)
+            await capture_groups_and_queues()
             return await self._fetch_bounds(
                 metadata,
                 [
@@ -263,7 +286,7 @@ class BackupCutTaker:
                 ],
             )
         finally:
-            await tell(_RESUME)
+            await tell(_RESUME_COMMITS_METHOD)
 
     async def _fetch_bounds(
         self, metadata: MetadataState, partitions: Sequence[PartitionId], *, is_probe: bool = False
@@ -279,7 +302,7 @@ class BackupCutTaker:
         async def ask(to: PartitionId, *, is_last: bool) -> None:
             try:
                 bounds_by_partition[to] = await self._calls.call(
-                    to, _BOUNDS, request, state_pb2.Bounds
+                    to, _CUT_BOUNDS_METHOD, request, state_pb2.Bounds
                 )
             except StreamlogError:
                 topic = metadata.topics[to[0]]
@@ -313,11 +336,15 @@ class BackupCutTaker:
         *topic_names: str,
     ) -> None:
         async def pin(partition_id: PartitionId) -> None:
-            name = metadata.topics[partition_id[0]].name
-            source = f"{name}/{partition_id[1]}"
-            request = PinRequest(cut_id=cut.cut_id, known_version=known_versions.get(source, ""))
-            response = await self._calls.call(partition_id, _PIN + name, request, PinResponse)
-            cut.versions[source] = response.version
+            topic_name = metadata.topics[partition_id[0]].name
+            source_name = f"{topic_name}/{partition_id[1]}"
+            request = PinRequest(
+                cut_id=cut.cut_id, known_version=known_versions.get(source_name, "")
+            )
+            response = await self._calls.call(
+                partition_id, _CAPTURE_STATE_METHOD_PREFIX + topic_name, request, PinResponse
+            )
+            cut.versions[source_name] = response.version
 
         topics = map(metadata.topics_by_name.get, topic_names)
         await _call_each_partition(
@@ -325,22 +352,22 @@ class BackupCutTaker:
         )
 
     async def _serve_commit_pause_step(
-        self, step: str, partition: LocalPartition, request: PauseRequest
+        self, step_method: str, partition: LocalPartition, request: PauseRequest
     ) -> Done:
         coordinator = self._transactions.coordinator_on(partition)
-        if step == _RESUME:
+        if step_method == _RESUME_COMMITS_METHOD:
             await coordinator.resume_commits(request.cut_id)
             return Done()
-        if step == _PAUSE:
+        if step_method == _PAUSE_COMMITS_METHOD:
             coordinator.pause_commits(request.cut_id)
         await coordinator.wait_for_commits()
         return Done()
 
 
 async def _call_each_partition(
-    partitions: Sequence[PartitionId], ask: Callable[[PartitionId], Awaitable[_AnswerT]]
+    partitions: Sequence[PartitionId], call_partition: Callable[[PartitionId], Awaitable[_AnswerT]]
 ) -> dict[PartitionId, _AnswerT]:
-    """Call `ask` concurrently for every partition, and return the results by partition.
+    """Call `call_partition` concurrently for every partition, and return the results by partition.
 
     If a call fails, the others still run, and the first failure is raised at the end.
     """
@@ -352,7 +379,7 @@ async def _call_each_partition(
         nonlocal failure
         for partition in remaining_partitions:
             try:
-                results_by_partition[partition] = await ask(partition)
+                results_by_partition[partition] = await call_partition(partition)
             except StreamlogError as error:
                 failure = failure or error
             await asyncio.sleep(0)  # This node's own partitions may answer without waiting.
@@ -387,11 +414,11 @@ async def _partitions_to_save(
     A topic whose restore has not finished is left out too, so that it cannot pass for a complete one.
     """
     partition_ids = []
-    for count, topic in enumerate(metadata.topics.values(), start=1):
+    for visited_topic_count, topic in enumerate(metadata.topics.values(), start=1):
         is_excluded = any(fnmatchcase(topic.name, pattern) for pattern in excluded_patterns)
         if not (is_excluded or is_internal(topic.name) or topic.config.restore_in_progress):
             partition_ids += _partition_ids_of(topic)
-        if count % CONCURRENT_PARTITIONS_MAX == 0:
+        if visited_topic_count % CONCURRENT_PARTITIONS_MAX == 0:
             await asyncio.sleep(0)
     return partition_ids
 

@@ -1,7 +1,8 @@
 """Keeps a list of erasures in the internal topic `__erasures`, from which backups learn of them.
 
-A partition forgets an erasure once it has carried it out, but older backups still hold the records.
-The list has salted digests of the keys, and never the keys themselves.
+An erasure is a request to remove the records with certain keys from a topic. A partition forgets an
+erasure once it has carried it out, but older backups still hold the records. The list has salted
+digests of the keys, and never the keys themselves.
 """
 
 from __future__ import annotations
@@ -35,7 +36,7 @@ from streamlog.storage.segments import orders
 
 ENTRIES_MAX: Final = 20_000
 BYTES_MAX: Final = 16 << 20
-"""The size limit of the erasure list, which suffices for 400,000 keys.
+"""The size limit of the list of erased record keys, which suffices for 400,000 keys.
 
 Beyond this limit or `ENTRIES_MAX`, the oldest entries are forgotten.
 """

@@ -1,8 +1,9 @@
-"""Says which cluster version the saved state needs, which may be from a newer cluster.
+"""Determines the cluster version that is needed to restore a backup, which may be of a newer cluster.
 
 `streamlog backup restore` checks this before it changes anything, and a node checks it again for
-each piece that it stores. Where a declaration has such rules, these are the same functions.
-Schemas are checked only by the registry's leader, which has the schemas that they refer to.
+each part of the backup that it stores. ACLs and entries of the messaging catalog are checked by the
+same functions as when they are first created. Schemas are checked only by the registry's leader,
+which has the schemas that they refer to.
 """
 
 from __future__ import annotations

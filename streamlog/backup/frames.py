@@ -1,7 +1,7 @@
 """Reads the stored batches of a partition for a backup, and appends them again in a restore.
 
-A restored batch keeps its offsets, timestamps, format and payload. It loses its producer, because the
-cluster will give the same producer ids to others, whose batches would then pass for retries.
+A restored batch keeps its offsets, timestamps, format and payload. It loses its producer id. The
+cluster will give the same ids to new producers, whose batches would otherwise be taken for retries.
 
 The functions run at the partition's leader. They raise StreamlogError, a ReplicationError or
 TimeoutError.
@@ -35,7 +35,7 @@ READ_BYTES: Final = 1 << 20
 FRAMES_MAX: Final = 500
 """The most frames in one RestoreFrames call. They are proposed together, on the event loop."""
 OFFSET_MAX: Final = 1 << 50
-_RESTORED_FLAGS: Final = (
+_BATCH_FLAGS_KEPT_ON_RESTORE: Final = (
     format_.VERSION_MASK | format_.CODEC_MASK | format_.APPEND_TIME | format_.HAS_EXPIRY
 )
 _EMPTY_BATCH_FLAGS: Final = format_.FORMAT_VERSION | format_.CODEC_NONE << format_.CODEC_SHIFT
@@ -64,19 +64,19 @@ async def read_partition_bounds(partition: LocalPartition, request: BoundsReques
 
 
 async def read_frames(
-    request: pb.ReadFramesRequest, partition: LocalPartition, answer: pb.ReadFramesResponse
+    request: pb.ReadFramesRequest, partition: LocalPartition, response: pb.ReadFramesResponse
 ) -> None:
-    """Read a partition's stored batches from the requested offset on into `answer`, for a backup.
+    """Read a partition's stored batches from the requested offset on into `response`, for a backup.
 
     Records of transactions that had not committed when the backup's snapshot was taken are left out.
     """
     bounds = request.bounds
     offset = Offset(request.offset)
-    records = partition.log.records
+    log_records = partition.log.records
     if recovery_epoch_of(partition.group.term) > bounds.recovery_epoch:
         return
-    is_current = recovery_epoch_of(partition.group.term) == bounds.recovery_epoch
-    if not is_current or partition.group.commit_end < bounds.end_position:
+    is_same_recovery_epoch = recovery_epoch_of(partition.group.term) == bounds.recovery_epoch
+    if not is_same_recovery_epoch or partition.group.commit_end < bounds.end_position:
         raise leader_unavailable_error(
             f"this leader of partition {partition.number} is behind the cut"
         )
@@ -84,30 +84,30 @@ async def read_frames(
         return
     transaction_table = partition.transactions.table()
     # An abort marker that the cut saw may have been truncated, so what is open now is hidden too.
-    begins_by_producer = {
+    start_positions_by_producer = {
         transaction.producer_id: int(transaction.position)
         for transaction in transaction_table.open.values()
     }
-    begins_by_producer |= {
+    start_positions_by_producer |= {
         transaction.producer_id: transaction.position for transaction in bounds.unfinished
     }
-    end = Position(bounds.end_position)
+    cut_end_position = Position(bounds.end_position)
     unfinished_ranges = {
-        producer_id: (AbortedRange(end, Position(begin)),)
-        for producer_id, begin in begins_by_producer.items()
+        producer_id: (AbortedRange(cut_end_position, Position(start_position)),)
+        for producer_id, start_position in start_positions_by_producer.items()
     }
-    answer.compacted_below = partition.compaction_required_below
+    response.compacted_below = partition.compaction_required_below
     try:
         frames = await partition.read(offset, READ_BYTES, uncommitted=True)
     except OffsetOutOfRange:
         return
-    if records is not partition.log.records:
+    if log_records is not partition.log.records:
         raise leader_unavailable_error(f"the replica of partition {partition.number} was replaced")
-    cleaning_order = records.last_cleaning_order
+    cleaning_order = log_records.last_cleaning_order
     moved_history_end = min(
-        records.remote_end, partition.creation.offset_at(cleaning_order.rewrite_below)
+        log_records.remote_end, partition.creation.offset_at(cleaning_order.rewrite_below)
     )
-    if offset < max(records.history.end_offset, moved_history_end):
+    if offset < max(log_records.history.end_offset, moved_history_end):
         # The cleaner may have carried out the whole order, but it never passes an open transaction.
         oldest_transaction = partition.transactions.table().oldest
         cleaned_position = (
@@ -115,29 +115,29 @@ async def read_frames(
             if oldest_transaction
             else cleaning_order.rewrite_below
         )
-        answer.cleaned_below = max(
-            partition.creation.offset_at(cleaned_position), records.history.end_offset
+        response.cleaned_below = max(
+            partition.creation.offset_at(cleaned_position), log_records.history.end_offset
         )
-        answer.tombstones_below = cleaning_order.tombstones_below
+        response.tombstones_below = cleaning_order.tombstones_below
     # A frame of the history has no position, and is never aborted.
     if format_.read_header(frames).slot_bits == partition.creation.slot_bits:
         frames = transaction_table.hide_aborted_records(frames)
         if unfinished_ranges:
             frames = LogTransactions(
-                aborted=unfinished_ranges, aborted_end=end
+                aborted=unfinished_ranges, aborted_end=cut_end_position
             ).hide_aborted_records(frames)
-    answer.frames = frames
+    response.frames = frames
 
 
 async def restore_frames(
     request: pb.RestoreFramesRequest,
     worker: ComputeWorker,
     partition: LocalPartition,
-    answer: pb.RestoreFramesResponse,
+    response: pb.RestoreFramesResponse,
 ) -> None:
     """Append a backup's batches to a partition, if they begin exactly at the end of its log.
 
-    In either case, `answer` gets the partition's committed end offset.
+    In either case, `response` gets the partition's committed end offset.
     """
     if frames := request.frames:
         drafts = await worker.run(
@@ -147,7 +147,7 @@ async def restore_frames(
             partition.log.end.end
         ):
             await asyncio.shield(partition.group.propose(*drafts).committed)
-            answer.end = partition.readable_end
+            response.end = partition.readable_end
             return
     await partition.last_offset()
     if (commit_future := partition.when_position_committed(partition.log.end.end)) is not None:
@@ -158,12 +158,14 @@ async def restore_frames(
             await partition.orders.issue_order(
                 lambda last_order: replace(last_order, rewrite_below=last_order.position)
             )
-    answer.end = partition.readable_end
+    response.end = partition.readable_end
 
 
-def empty_batch_draft(span: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
-    """Return a batch without records that takes `span` offsets, from 1 to BATCH_OFFSETS_MAX."""
-    draft = BatchDraft(topic_id, partition, _EMPTY_BATCH_FLAGS, span - 1, 0, 0, 0, 0, b"", 0)
+def empty_batch_draft(offset_count: int, topic_id: int = 0, partition: int = 0) -> BatchDraft:
+    """Return a batch without records that takes `offset_count` offsets, from 1 to BATCH_OFFSETS_MAX."""
+    draft = BatchDraft(
+        topic_id, partition, _EMPTY_BATCH_FLAGS, offset_count - 1, 0, 0, 0, 0, b"", 0
+    )
     draft.payload_checksum = format_.payload_crc32c(draft, b"")
     return draft
 
@@ -176,13 +178,15 @@ def _validate_restored_batches(frames: bytes, topic_id: int, partition: int) -> 
     drafts: list[BatchDraft] = []
     checked_end_offset = 0
     previous_end_offset = None
-    keep_all = Rules(Offset(0))
+    keep_all_cleaning_rules = Rules(Offset(0))
     try:
         for byte_position, header in format_.iterate_frames(frames):
             format_.check_frame(frames, byte_position, header)
             _check_header(header, byte_position, previous_end_offset, len(drafts))
             if header.base_offset >= checked_end_offset:
-                checked_end_offset = keep_all.end_if_all_kept(frames[byte_position:]) or 0
+                checked_end_offset = (
+                    keep_all_cleaning_rules.end_if_all_kept(frames[byte_position:]) or 0
+                )
             drafts.append(
                 _draft_from_saved_batch(
                     header, header.payload(frames, byte_position), topic_id, partition
@@ -218,7 +222,7 @@ def _draft_from_saved_batch(
     draft = BatchDraft(
         topic_id=topic_id,
         partition=partition,
-        format_and_flags=header.format_and_flags & _RESTORED_FLAGS,
+        format_and_flags=header.format_and_flags & _BATCH_FLAGS_KEPT_ON_RESTORE,
         last_offset_delta=header.last_offset_delta,
         record_count=header.record_count,
         first_timestamp_ms=header.first_timestamp_ms,

@@ -1,4 +1,7 @@
-"""Saves and restores the entries of the messaging catalog that do not depend on a running node."""
+"""Saves and restores the messaging catalog's virtual hosts, exchanges, stored queues and bindings.
+
+Entries that depend on a running node are left out.
+"""
 
 from __future__ import annotations
 
@@ -31,14 +34,14 @@ from streamlog.model.messaging.entries import (
 def export_messaging_catalog(catalog_state: CatalogState) -> Iterator[State]:
     """Yield virtual hosts, exchanges, queues and bindings, and then MQTT state, for a backup.
 
-    An entry that is not saved yields an empty piece, so that each step of the iterator is quick.
+    An entry that is not saved yields an empty `State`, so that each step of the iterator is quick.
     """
     for bucket in catalog_state.buckets:
         for encoded_entry in bucket.values():
             entry = decode_entry(encoded_entry)
             if isinstance(entry, CatalogBinding) and entry.kind == QUEUE:
-                key = entry_key(CatalogQueue(entry.vhost, entry.destination))
-                entry = decode_entry(catalog_state.buckets[key[0]][key])
+                queue_entry_key = entry_key(CatalogQueue(entry.vhost, entry.destination))
+                entry = decode_entry(catalog_state.buckets[queue_entry_key[0]][queue_entry_key])
             yield State(messaging=[encoded_entry] if _belongs_in_backup(entry) else [])
     empty_piece = State()
     for hub_piece in backup_pieces(catalog_state):

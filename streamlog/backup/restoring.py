@@ -1,6 +1,6 @@
-"""Stores the state of a backup, such as offsets, queues and schemas, at its coordinators.
+"""Restores the state in a backup, such as offsets, queues and schemas, at the coordinators it is for.
 
-Everything goes through the coordinators' ordinary records and limits. Storing a piece twice has the
+Everything goes through the coordinators' ordinary records and limits. Storing an item twice has the
 same effect as storing it once, so an interrupted restore can be repeated.
 """
 
@@ -52,7 +52,7 @@ from streamlog.serving.error_mapping import parse
 from streamlog.v1.schema_service_pb2 import SCHEMA_TYPE_AVRO
 
 PIECES_MAX: Final = 1_000
-_METHOD: Final = "RestoreState"
+_RESTORE_STATE_METHOD: Final = "RestoreState"
 _HUB_METHOD: Final = "RestoreHub"
 
 
@@ -80,7 +80,7 @@ class StateRestorer:
         self._erasures = erasures
         self._queues = queues.coordinators
         self._schedules = queues.schedules
-        calls.register(_METHOD, State, self._store_at_coordinator)
+        calls.register(_RESTORE_STATE_METHOD, State, self._store_at_coordinator)
         calls.register(_HUB_METHOD, State, self._restore_mqtt_state_in_hub)
 
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
@@ -108,17 +108,19 @@ class StateRestorer:
             (await share_of(self._groups, group.name)).groups.append(group)
         for queue in state.queues:
             (await share_of(self._queues, queue.head.name)).queues.append(queue)
-        for change in state.scheduled:
-            if change.topic_id not in topics:
-                raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {change.topic_id}")
-            check_not_internal(name := topics[change.topic_id].name)
-            (await share_of(self._schedules, name)).scheduled.append(change)
+        for schedule_change in state.scheduled:
+            if schedule_change.topic_id not in topics:
+                raise StreamlogError(
+                    Reason.UNKNOWN_TOPIC, f"no topic has the id {schedule_change.topic_id}"
+                )
+            check_not_internal(name := topics[schedule_change.topic_id].name)
+            (await share_of(self._schedules, name)).scheduled.append(schedule_change)
         for registry_snapshot in state.schemas:
             (await share_of(self._registry, "")).schemas.append(registry_snapshot)
         for erasure in state.erasures:
             (await share_of(self._erasures, "")).erasures.append(erasure)
         for partition_id, partition_state in states_by_partition.items():
-            await self._calls.call(partition_id, _METHOD, partition_state, Done)
+            await self._calls.call(partition_id, _RESTORE_STATE_METHOD, partition_state, Done)
         if state.messaging:
             await restore_catalog(self._messaging, state.messaging)
         if state.hub:
@@ -148,17 +150,19 @@ class StateRestorer:
         commands: list[Awaitable[object]] = []
         for group in state.groups:
             offsets = list(map(_to_offset_to_commit, group.offsets))
-            name = GroupName(group.name)
+            group_name = GroupName(group.name)
             commands.append(
                 self._groups.coordinator_on(partition).commit_as_non_member(
-                    name, offsets, group.creator
+                    group_name, offsets, group.creator
                 )
             )
-        for change in state.scheduled:
-            change.added.sequence = 0
-            change.added.state = PENDING
-            add = partial(decisions.add_message, change.topic_id, change.added)
-            commands.append(self._schedules.coordinator_on(partition).execute(add))
+        for schedule_change in state.scheduled:
+            schedule_change.added.sequence = 0
+            schedule_change.added.state = PENDING
+            add_message_command = partial(
+                decisions.add_message, schedule_change.topic_id, schedule_change.added
+            )
+            commands.append(self._schedules.coordinator_on(partition).execute(add_message_command))
         commands += (
             self._registry.coordinator_on(partition).execute(
                 partial(restore_schemas, registry_snapshot)
@@ -184,10 +188,12 @@ class StateRestorer:
         registry = self._registry.coordinator_on(partition)
         for stored_schema in registry_snapshot.schemas:
             if stored_schema.schema.schema_type == SCHEMA_TYPE_AVRO:
-                source = resolve_proposed_schema(
+                resolved_schema = resolve_proposed_schema(
                     await registry.current_state(), stored_schema.schema, include_deleted=True
                 )
-                await check_parsable_by_all_nodes(self._cluster.view, self._registry.parser, source)
+                await check_parsable_by_all_nodes(
+                    self._cluster.view, self._registry.parser, resolved_schema
+                )
         await registry.execute(partial(restore_schemas, registry_snapshot))
 
 

@@ -1,4 +1,4 @@
-"""Serves BackupService."""
+"""Serves BackupService, the gRPC calls with which `streamlog backup` saves and restores a cluster."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class BackupService:
         self._cuts = cuts
         self._restorer = restorer
 
-    def service(self, handlers: HandlerFactory) -> Service:
+    def service(self, handler_factory: HandlerFactory) -> Service:
         """Return the gRPC service definition, with its handlers, for the node's listeners."""
 
         def handler(
@@ -51,9 +51,9 @@ class BackupService:
                     raise StreamlogError(Reason.UNSUPPORTED_VERSION, error_message)
                 return method(call, request)
 
-            return handlers.unary_with_call(kind, checked)
+            return handler_factory.unary_with_call(kind, checked)
 
-        unary = {
+        unary_handlers = {
             "TakeCut": handler(pb.TakeCutRequest, lambda _, request: self._cuts.take_cut(request)),
             "ReadCut": handler(pb.ReadCutRequest, lambda _, request: self._cuts.read_cut(request)),
             "HoldQueues": handler(
@@ -65,7 +65,7 @@ class BackupService:
                 pb.RestoreStateRequest, lambda _, request: self._restorer.restore(request)
             ),
         }
-        return Service("streamlog.backup.v1.BackupService", unary, {})
+        return Service("streamlog.backup.v1.BackupService", unary_handlers, {})
 
     async def _read_frames(
         self, call: IncomingCall, request: pb.ReadFramesRequest
@@ -81,14 +81,14 @@ class BackupService:
         self, call: IncomingCall, request: pb.RestoreFramesRequest
     ) -> pb.RestoreFramesResponse:
         async def restore_into_partition(
-            partition: LocalPartition, answer: pb.RestoreFramesResponse
+            partition: LocalPartition, response: pb.RestoreFramesResponse
         ) -> None:
             topic = self._view.topic_by_id(request.topic_id)
             # Without dense offsets, an election would take the offset of a record.
             if topic is None or not (topic.config.restore_in_progress and topic.slot_bits):
                 error_message = f"the topic with the id {request.topic_id} is not being restored"
                 raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-            await frames.restore_frames(request, self._worker, partition, answer)
+            await frames.restore_frames(request, self._worker, partition, response)
 
         empty_response = pb.RestoreFramesResponse(
             topic_id=request.topic_id, partition=request.partition

@@ -32,10 +32,13 @@ from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 
 PAGE_BYTES: Final = 512 << 10
 PIECES_PER_YIELD: Final = 20
-PINS_MAX: Final = 4
-"""The most cuts for which one source is pinned at a time. A further cut displaces the oldest."""
-PIN_EXPIRY_S: Final = 120.0
-"""How long a pinned state that nobody reads is kept."""
+CAPTURED_CUTS_PER_SOURCE_MAX: Final = 4
+"""The most backups for which one source of state, such as a coordinator, keeps a captured state.
+
+A further backup displaces the oldest.
+"""
+CAPTURED_STATE_EXPIRY_S: Final = 120.0
+"""How long a state that was captured for a backup stays in memory while the backup does not read it."""
 OFFSETS_PER_PIECE: Final = METADATA_BYTES_PER_REQUEST_MAX // METADATA_BYTES_MAX
 
 
@@ -53,15 +56,18 @@ class CapturedBackupStates:
         self._states_by_source_and_cut: dict[str, dict[int, _CapturedState]] = {}
 
     def add(self, source: str, cut_id: int, pieces: Iterator[pb.State], page: int = 0) -> None:
-        """Keep the unread `pieces` of one source, such as a coordinator, for the backup `cut_id`.
+        """Keep the unread part of one source's state, such as a coordinator's, for the backup `cut_id`.
 
-        `page` is the number of the page that the backup must request next.
+        `pieces` yields that state as a series of small `State` messages. `page` is the number of the page
+        that the backup must request next.
         """
-        pins = self._states_by_source_and_cut.setdefault(source, {})
-        if len(pins) >= PINS_MAX:
-            pins.pop(next(iter(pins))).expiry.cancel()
-        expiry = asyncio.get_running_loop().call_later(PIN_EXPIRY_S, pins.pop, cut_id, None)
-        pins[cut_id] = _CapturedState(pieces, page, expiry)
+        captured_states_by_cut_id = self._states_by_source_and_cut.setdefault(source, {})
+        if len(captured_states_by_cut_id) >= CAPTURED_CUTS_PER_SOURCE_MAX:
+            captured_states_by_cut_id.pop(next(iter(captured_states_by_cut_id))).expiry.cancel()
+        expiry_timer = asyncio.get_running_loop().call_later(
+            CAPTURED_STATE_EXPIRY_S, captured_states_by_cut_id.pop, cut_id, None
+        )
+        captured_states_by_cut_id[cut_id] = _CapturedState(pieces, page, expiry_timer)
 
     async def capture_coordinator_state(
         self, coordinators: CoordinatorSet[Any], partition: LocalPartition, request: PinRequest
@@ -71,11 +77,15 @@ class CapturedBackupStates:
         Nothing is kept if the backup already has that version.
         """
         coordinator = coordinators.coordinator_on(partition)
-        name = coordinators.topic.name
+        topic_name = coordinators.topic.name
         state, applied_end = await coordinator.read(lambda state: (state, coordinator.applied_end))
         version = f"{partition.topic_id}.{recovery_epoch_of(coordinator.term)}.{applied_end}"
         if version != request.known_version:
-            self.add(f"{name}/{partition.number}", request.cut_id, _ENCODER_BY_TOPIC[name](state))
+            self.add(
+                f"{topic_name}/{partition.number}",
+                request.cut_id,
+                _ENCODER_BY_TOPIC[topic_name](state),
+            )
         return PinResponse(version=version)
 
     async def read_page(self, request: ReadCutRequest) -> ReadCutResponse:

@@ -20,7 +20,7 @@ from streamlog.model.settings.host import NODE_ID_STEP, PROCESSES_MAX, default_n
 VALID_DAYS_DEFAULT: Final = 365
 VALID_DAYS_MAX: Final = 3_650
 _DNS_NAME: Final = re.compile(r"(?=.{1,253}$)(\*\.)?([\w-]{1,63}\.)*(?!\d+$)[\w-]{1,63}", re.ASCII)
-_COMMON_NAME: Final = re.compile(r"[a-zA-Z0-9._@-]{1,64}")
+_CLIENT_COMMON_NAME_PATTERN: Final = re.compile(r"[a-zA-Z0-9._@-]{1,64}")
 
 DirectoryArgument = Annotated[
     Path,
@@ -79,7 +79,7 @@ def init_certificates(
     if not nodes and not clients:
         raise CommandFailed("name at least one --node ID=HOST or --client USER", EXIT_USAGE)
     for user in clients or ():
-        if not _COMMON_NAME.fullmatch(user):
+        if not _CLIENT_COMMON_NAME_PATTERN.fullmatch(user):
             raise CommandFailed(
                 f"--client {user!r} is not 1 to 64 characters of [a-zA-Z0-9._@-]", EXIT_USAGE
             )
@@ -170,23 +170,23 @@ def show_certificates(
         raise typer.Exit(EXIT_FAILED)
 
 
-def _parse_hosts_by_node(texts: list[str], processes: int) -> dict[int, list[str]]:
+def _parse_hosts_by_node(node_options: list[str], processes_per_host: int) -> dict[int, list[str]]:
     hosts_by_node: dict[int, list[str]] = {}
-    for text in texts:
-        node_match = re.fullmatch(r"([0-9]{1,10})=(.+)", text)
+    for node_option in node_options:
+        node_match = re.fullmatch(r"([0-9]{1,10})=(.+)", node_option)
         if node_match is None or not 1 <= (node_id := int(node_match[1])) <= ID_MAX:
             raise CommandFailed(
-                f"--node {text!r} is not ID=HOST,... with an id of 1 to {ID_MAX}", EXIT_USAGE
+                f"--node {node_option!r} is not ID=HOST,... with an id of 1 to {ID_MAX}", EXIT_USAGE
             )
         if node_id in hosts_by_node:
             raise CommandFailed(f"--node {node_id} is given twice", EXIT_USAGE)
-        if processes > 1 and node_id >= NODE_ID_STEP:
+        if processes_per_host > 1 and node_id >= NODE_ID_STEP:
             reason = (
                 f"with --processes, give the id of the host's first node, 1 to {NODE_ID_STEP - 1}"
             )
             raise CommandFailed(f"--node {node_id}: {reason}", EXIT_USAGE)
         hosts = [_parse_host(host.strip()) for host in node_match[2].split(",")]
-        hosts_by_node |= dict.fromkeys(default_node_ids(node_id, processes), hosts)
+        hosts_by_node |= dict.fromkeys(default_node_ids(node_id, processes_per_host), hosts)
     return hosts_by_node
 
 

@@ -91,24 +91,24 @@ def apply_cluster_file(
         len(files) > 1
     ):  # Typer would keep the last one, and --prune would delete the others' topics.
         raise CommandFailed(f"--file is given {len(files)} times; give one file", EXIT_USAGE)
-    source = "standard input" if files == ["-"] else files[0]
+    source_name = "standard input" if files == ["-"] else files[0]
     pruned_sections = _parse_section_names("--prune", prune)
-    desired_layout = _read_cluster_file(files[0], source)
+    desired_layout = _read_cluster_file(files[0], source_name)
     for name in pruned_sections:
         if name not in desired_layout.sections:
             empty_section = f"{name}: {'[]' if name == 'acls' else '{}'}"
-            error_message = f"--prune {name} needs that section in {source}; to delete all, write '{empty_section}'"
+            error_message = f"--prune {name} needs that section in {source_name}; to delete all, write '{empty_section}'"
             raise CommandFailed(error_message, EXIT_USAGE)
 
     async def work() -> LayoutPlan:
         async with new_admin_client(target) as admin:
             plan = await make_plan(admin, desired_layout, pruned_sections)
             if not check:
-                await _validate_plan(plan, source)
+                await _validate_plan(plan, source_name)
             if output is OutputFormat.TABLE or not (yes or check or dry_run):
                 _print_plan(plan, err=output is OutputFormat.JSON)
             if not (allow_data_loss or check):
-                _refuse_data_loss(plan, source, dry_run=dry_run)
+                _refuse_data_loss(plan, source_name, dry_run=dry_run)
             if plan.steps and not (check or dry_run):
                 changes_text = format_count(len(plan.changes), "change")
                 await confirm(f"make {changes_text} at {target.bootstrap}?", yes=yes)
@@ -128,9 +128,11 @@ def apply_cluster_file(
     rows = list(map(_planned_change_json, plan.changes))
     is_preview = check or dry_run
     text = f"{'would make' if is_preview else 'made'} {format_count(len(rows), 'change')}"
-    content = {"changes": rows, "kept": plan.kept, "dry_run": is_preview}
+    json_result = {"changes": rows, "kept": plan.kept, "dry_run": is_preview}
     print_result(
-        text if rows else f"nothing to change: the cluster matches {source}", content, output
+        text if rows else f"nothing to change: the cluster matches {source_name}",
+        json_result,
+        output,
     )
     if check and rows:
         raise typer.Exit(EXIT_DRIFT)
@@ -174,23 +176,25 @@ async def dump_cluster_file(
     else:
         _write_atomically(Path(file), content, overwrite=overwrite)
     names = sorted({*layout.topics, *layout.queues})
-    if left_out := [name for name in names if name.startswith(MANAGED_PREFIXES)]:
+    if omitted_names := [name for name in names if name.startswith(MANAGED_PREFIXES)]:
         print_note(
-            f"left out the topics and queues of SQS and AMQP clients: {join_first_few(left_out)}"
+            f"left out the topics and queues of SQS and AMQP clients: {join_first_few(omitted_names)}"
         )
 
 
-def _parse_section_names(option: str, values: list[str] | None) -> list[str]:
+def _parse_section_names(option_name: str, option_values: list[str] | None) -> list[str]:
     from streamlog.tools.cluster_file.layout import SECTIONS
 
-    names = [word.strip() for option_value in values or () for word in option_value.split(",")]
+    names = [
+        word.strip() for option_value in option_values or () for word in option_value.split(",")
+    ]
     for name in names:
         if name not in SECTIONS:
-            raise CommandFailed(f"{option} is {name!r}; give {_SECTIONS_HELP}", EXIT_USAGE)
+            raise CommandFailed(f"{option_name} is {name!r}; give {_SECTIONS_HELP}", EXIT_USAGE)
     return names
 
 
-def _read_cluster_file(file: str, source: str) -> ClusterLayout:
+def _read_cluster_file(file: str, source_name: str) -> ClusterLayout:
     from streamlog.tools.cluster_file.parsing import parse_layout
     from streamlog.tools.cluster_file.yaml_values import InvalidClusterFile
 
@@ -201,13 +205,13 @@ def _read_cluster_file(file: str, source: str) -> ClusterLayout:
             content, _ = read_bytes(Path(file), bytes_max=FILE_BYTES_MAX, pipe=True)
         return parse_layout(decode_text(content))
     except UnusableFile as error:
-        raise CommandFailed(error.message_for(source), EXIT_USAGE) from error
+        raise CommandFailed(error.message_for(source_name), EXIT_USAGE) from error
     except InvalidClusterFile as error:
-        raise CommandFailed(f"{source}, {error}", EXIT_USAGE) from error
+        raise CommandFailed(f"{source_name}, {error}", EXIT_USAGE) from error
 
 
 def _write_atomically(path: Path, content: bytes, *, overwrite: bool) -> None:
-    """Write the file completely or not at all.
+    """Write the output of `streamlog dump` to a file, either completely or not at all.
 
     If the file were truncated, `apply --prune` would delete the entries that are missing from it.
     """
@@ -224,7 +228,7 @@ def _write_atomically(path: Path, content: bytes, *, overwrite: bool) -> None:
         temporary_path.unlink(missing_ok=True)
 
 
-async def _validate_plan(plan: LayoutPlan, source: str) -> None:
+async def _validate_plan(plan: LayoutPlan, source_name: str) -> None:
     """Check each change that `streamlog apply` plans, without making it.
 
     Raises CommandFailed if a change is impossible, or if the cluster would refuse it.
@@ -234,7 +238,9 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
 
     for change in plan.changes:
         if change.obstacle:
-            reason = f"{_error_location_prefix(source, change)}cannot {change}: {change.obstacle}"
+            reason = (
+                f"{_error_location_prefix(source_name, change)}cannot {change}: {change.obstacle}"
+            )
             raise CommandFailed(f"{reason}; nothing was changed", EXIT_USAGE)
 
     async def validate(step: PlanStep) -> None:
@@ -245,7 +251,9 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
             if error.retriable:
                 raise
             location_prefix = (
-                _error_location_prefix(source, step.changes[0]) if len(step.changes) == 1 else ""
+                _error_location_prefix(source_name, step.changes[0])
+                if len(step.changes) == 1
+                else ""
             )
             reason = str(error).removesuffix(FORCE_ADVICE)  # This command has no such option.
             raise CommandFailed(
@@ -255,11 +263,11 @@ async def _validate_plan(plan: LayoutPlan, source: str) -> None:
     await map_concurrently(plan.steps, validate, CALLS_AT_ONCE)
 
 
-def _error_location_prefix(source: str, change: LayoutChange) -> str:
-    return f"{source}, line {change.line}: " if change.line else ""
+def _error_location_prefix(source_name: str, change: LayoutChange) -> str:
+    return f"{source_name}, line {change.line}: " if change.line else ""
 
 
-def _refuse_data_loss(plan: LayoutPlan, source: str, *, dry_run: bool) -> None:
+def _refuse_data_loss(plan: LayoutPlan, source_name: str, *, dry_run: bool) -> None:
     """Raise CommandFailed if a change that `streamlog apply` plans would lose data.
 
     In a dry run, only print a note. Deletions are allowed, because the user has asked for them with
@@ -267,7 +275,7 @@ def _refuse_data_loss(plan: LayoutPlan, source: str, *, dry_run: bool) -> None:
     """
     for change in plan.changes:
         if change.losses and change.action != "delete":
-            message = f"{_error_location_prefix(source, change)}altering {change.kind} {change.name} needs"
+            message = f"{_error_location_prefix(source_name, change)}altering {change.kind} {change.name} needs"
             message += f" --allow-data-loss, because {change.losses[0]}"
             if not dry_run:
                 raise CommandFailed(f"{message}; nothing was changed", EXIT_USAGE)

@@ -42,7 +42,10 @@ class CliCommand:
 
 
 class CommandGroup:
-    """Commands under one name, in the order in which the help lists them."""
+    """A CLI command that only groups subcommands, such as `streamlog topic`.
+
+    The help lists the subcommands in the order in which they are given.
+    """
 
     def __init__(self, name: str, help_line: str, *commands: CliCommand | CommandGroup) -> None:
         self._name = name

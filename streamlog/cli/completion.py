@@ -21,7 +21,7 @@ from streamlog.model.command_failure import CommandFailed
 NameLister = Callable[[TargetCluster], Awaitable[list[str]]]
 
 CLUSTER_TIMEOUT_S: Final = 0.5
-"""How long a completion waits for the cluster."""
+"""How long shell completion waits for the cluster to list the names of topics, groups or queues."""
 
 
 def complete_topics(context: typer.Context, incomplete: str) -> list[str]:
@@ -45,7 +45,7 @@ def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
     ]
 
 
-def _fetch_names(context: typer.Context, names: NameLister) -> list[str]:
+def _fetch_names(context: typer.Context, list_names: NameLister) -> list[str]:
     """Fetch topic, group or queue names for shell completion. Return [] on any error.
 
     The connection options that the user has typed so far select the cluster.
@@ -56,14 +56,14 @@ def _fetch_names(context: typer.Context, names: NameLister) -> list[str]:
         target = resolve_target(options.get("bootstrap"), options.get("profile"), os.environ)
         return asyncio.run(
             _fetch_names_within_timeout(
-                target.with_credentials(options, os.environ, ask=False), names
+                target.with_credentials(options, os.environ, ask=False), list_names
             )
         )
     except Exception:
         return []
 
 
-async def _fetch_names_within_timeout(target: TargetCluster, names: NameLister) -> list[str]:
+async def _fetch_names_within_timeout(target: TargetCluster, list_names: NameLister) -> list[str]:
     """Fetch the names for shell completion, and give up after CLUSTER_TIMEOUT_S.
 
     Raises TimeoutError, OSError or ClientError.
@@ -75,7 +75,7 @@ async def _fetch_names_within_timeout(target: TargetCluster, names: NameLister) 
         host, _, port = target.addresses[0].rpartition(":")
         _, writer = await asyncio.open_connection(host.strip("[]"), int(port))
         writer.close()
-        return await names(target)
+        return await list_names(target)
 
 
 def complete_profiles(incomplete: str) -> list[str]:

@@ -88,7 +88,7 @@ def run_console(
             f"--allow-host {invalid_hosts[0]!r} must be a host name without a port or path",
             EXIT_USAGE,
         )
-    addresses, trust, sources = cluster.resolve_bootstrap_and_tls()
+    addresses, tls_settings, setting_sources = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
         print_note(
             "passwords and records cross the network in clear text; give --https-cert-file,"
@@ -96,21 +96,23 @@ def run_console(
         )
 
     async def main() -> None:
-        stop = process.stop_event_for_signals()
+        stop_event = process.stop_event_for_signals()
         async with serving_console(
             endpoint,
             addresses,
-            trust,
-            sources,
+            tls_settings,
+            setting_sources,
             host_names=[endpoint.host, *(allow_host or ())],
             read_only=read_only,
             users_only=endpoint.is_exposed and not insecure,
             public_url=public_url,
             trusted_proxies=trusted_proxy or (),
         ) as url:
-            mode = ", read-only" if read_only else ""
-            typer.echo(f"Console: {url}\n  of the cluster at {addresses}{mode}\nCtrl-C stops it.")
-            await stop.wait()
+            read_only_note = ", read-only" if read_only else ""
+            typer.echo(
+                f"Console: {url}\n  of the cluster at {addresses}{read_only_note}\nCtrl-C stops it."
+            )
+            await stop_event.wait()
 
     process.run_event_loop(main)
 
@@ -130,18 +132,18 @@ async def serving_console(
     from streamlog.adapters.http.asgi_server import serving_asgi
     from streamlog.tools.console.application import Console
 
-    with endpoint.listen() as listener:
+    with endpoint.listen() as listening_socket:
         try:
-            console = Console(bootstrap, trust, listener.getsockname()[1], **options)
+            console = Console(bootstrap, trust, listening_socket.getsockname()[1], **options)
         except ValueError as error:
             raise CommandFailed(
                 security.replace_argument_names(str(error), sources), EXIT_USAGE
             ) from None
         async with (
             aclosing(console),
-            serving_asgi(console.application, listener, endpoint.https, CONNECTIONS_MAX),
+            serving_asgi(console.application, listening_socket, endpoint.https, CONNECTIONS_MAX),
         ):
-            yield endpoint.url(listener) + console.proxy.prefix
+            yield endpoint.url(listening_socket) + console.proxy.prefix
 
 
 COMMAND: Final = CliCommand(

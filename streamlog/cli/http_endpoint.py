@@ -71,13 +71,13 @@ class HttpEndpoint(NamedTuple):
         """Open the listening socket, which the caller must close."""
         family = socket.AF_INET6 if ":" in self.host else socket.AF_INET
         try:
-            listener = socket.create_server((self.host, self.port), family=family)
+            listening_socket = socket.create_server((self.host, self.port), family=family)
         except OSError as error:
             raise self.to_bind_failure(error) from None
         # Connections inherit this option. Without it, each response would stall for 40 ms between
         # its headers and its body.
-        listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return listener
+        listening_socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return listening_socket
 
     def to_bind_failure(self, error: OSError) -> CommandFailed:
         """Convert the OSError of a failed bind into CommandFailed, with advice to use `--bind`."""
@@ -111,15 +111,27 @@ class ClusterOptionsWithoutLogin(OptionGroup):
     tls: Annotated[bool | None, security.security_option("tls")] = None
 
     def resolve_bootstrap_and_tls(self) -> tuple[str, Security, security.SettingSources]:
-        """Return the cluster's bootstrap addresses, its TLS settings without credentials, and their sources."""
+        """Return the cluster's bootstrap addresses, its TLS settings, and where each setting was given.
+
+        The TLS settings include no credentials. Error messages use the third value to name the option,
+        environment variable or profile that a setting came from.
+        """
         target = resolve_target(self.bootstrap, self.profile, os.environ)
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
-        options = {"ca_file": self.ca_file, "tls": self.tls}
-        texts = security.merge_security_settings(options, os.environ, target.profile_security)
-        trust = {key: text for key, text in texts.items() if key in options}
-        sources = security.find_setting_sources(trust, options, os.environ, target.profile_name)
-        return target.bootstrap, security.build_security(trust, ask=False, sources=sources), sources
+        tls_options = {"ca_file": self.ca_file, "tls": self.tls}
+        security_settings = security.merge_security_settings(
+            tls_options, os.environ, target.profile_security
+        )
+        tls_settings = {key: text for key, text in security_settings.items() if key in tls_options}
+        setting_sources = security.find_setting_sources(
+            tls_settings, tls_options, os.environ, target.profile_name
+        )
+        return (
+            target.bootstrap,
+            security.build_security(tls_settings, ask=False, sources=setting_sources),
+            setting_sources,
+        )
 
 
 def install_hint_if_missing(extra_name: str, *modules: str) -> str:

@@ -73,7 +73,10 @@ COMMANDS: Final = {
 }
 """Maps each command to a module below `streamlog.cli`, or to an object in one, in help order."""
 COMPLETION_VARIABLE: Final = "_STREAMLOG_COMPLETE"
-"""A shell sets this when it asks for completions. The typed words are then not in `sys.argv`."""
+"""The environment variable that a shell sets when it asks for tab completions.
+
+The words that the user has typed are then not in `sys.argv`.
+"""
 USAGE_ERROR = cast("type[Exception]", typer.BadParameter.__mro__[1])
 """click.UsageError, wherever this version of typer keeps it."""
 
@@ -85,8 +88,8 @@ def show_version(is_requested: bool) -> None:
         raise typer.Exit
 
 
-def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
-    """Create the typer application, and register the top-level commands that `names` lists."""
+def build(command_names: Iterable[str] = COMMANDS) -> typer.Typer:
+    """Create the typer application, and register the top-level commands that `command_names` lists."""
     application = typer.Typer(
         name="streamlog",
         help="A partitioned, replicated event-streaming log.",
@@ -111,40 +114,40 @@ def build(names: Iterable[str] = COMMANDS) -> typer.Typer:
     ) -> None:
         del version
 
-    for name in names:
+    for name in command_names:
         resolve_name(f"streamlog.cli.{COMMANDS[name]}").register(application)
     return application
 
 
-def _build_root_command(words: Sequence[str]) -> Callable[..., Any]:
-    """Return the `streamlog` root command for the command-line arguments in `words`.
+def _build_root_command(arguments: Sequence[str]) -> Callable[..., Any]:
+    """Return the `streamlog` root command for the command-line arguments in `arguments`.
 
     To start quickly, load only the subcommand that they name.
     """
     gc.disable()  # Imports create many objects and no garbage, so collecting them is wasted time.
     try:
-        application = build([name for name in words[:1] if name in COMMANDS] or COMMANDS)
+        application = build([name for name in arguments[:1] if name in COMMANDS] or COMMANDS)
         if COMPLETION_VARIABLE not in os.environ:
-            _drop_unused_options(application, words)
+            _drop_unused_options(application, arguments)
         return typer.main.get_command(application)
     finally:
         gc.freeze()
         gc.enable()
 
 
-def _drop_unused_options(application: typer.Typer, words: Sequence[str]) -> None:
+def _drop_unused_options(application: typer.Typer, arguments: Sequence[str]) -> None:
     """Strip the options from every command that the command line does not name, to speed up the start.
 
     Such a command keeps its name and help text, for listings and suggestions. Typer would otherwise
     analyse every option of every loaded command at each start.
     """
     for command in application.registered_commands:
-        if command.name and command.name not in words:
+        if command.name and command.name not in arguments:
             command.help = command.help or inspect.getdoc(command.callback)
             command.callback = lambda: None
     for group in application.registered_groups:
         assert group.typer_instance is not None
-        _drop_unused_options(group.typer_instance, words if group.name in words else ())
+        _drop_unused_options(group.typer_instance, arguments if group.name in arguments else ())
 
 
 def main() -> None:
@@ -152,40 +155,40 @@ def main() -> None:
     # gRPC's C core writes notes of its own to stderr unless it is told not to.
     os.environ.setdefault("GRPC_VERBOSITY", "NONE")
     replace_closed_streams()
-    output = sys.stdout
+    original_stdout = sys.stdout
     try:
-        code = _build_root_command(sys.argv[1:])(prog_name="streamlog", standalone_mode=False)
-        output.flush()
+        exit_code = _build_root_command(sys.argv[1:])(prog_name="streamlog", standalone_mode=False)
+        original_stdout.flush()
     except CommandFailed as failure:
         echo(f"error: {failure.message}", err=True)
-        code = failure.exit_code
+        exit_code = failure.exit_code
     except USAGE_ERROR as error:
-        code = _print_usage_error(error)
+        exit_code = _print_usage_error(error)
     except typer.Abort:
         typer.echo("nothing was done", err=True)
-        code = EXIT_FAILED
+        exit_code = EXIT_FAILED
     except KeyboardInterrupt:
-        code = EXIT_INTERRUPTED
-    except SystemExit as end:
+        exit_code = EXIT_INTERRUPTED
+    except SystemExit as system_exit:
         # Typer exits by itself on a closed pipe, and replaces `sys.stdout` when it does.
-        code = end.code if sys.stdout is output else EXIT_CLOSED_PIPE
+        exit_code = system_exit.code if sys.stdout is original_stdout else EXIT_CLOSED_PIPE
     except BrokenPipeError:
-        code = EXIT_CLOSED_PIPE
+        exit_code = EXIT_CLOSED_PIPE
     except OSError as error:  # For example, the output's disk is full.
         echo(f"error: {error}", err=True)
-        code = EXIT_FAILED
+        exit_code = EXIT_FAILED
     try:
-        output.flush()
+        original_stdout.flush()
     except OSError:
-        redirect_to_null_device(output)
-    if code and "grpc" in sys.modules:
+        redirect_to_null_device(original_stdout)
+    if exit_code and "grpc" in sys.modules:
         # A failed command may still hold a channel. gRPC hangs if its last channel is released
         # during interpreter shutdown.
         from streamlog.client.connections.process import wait_for_grpc_shutdown
 
         wait_for_grpc_shutdown()
     gc.freeze()  # Otherwise Python searches all objects for garbage several times while it exits.
-    sys.exit(code)
+    sys.exit(exit_code)
 
 
 def _print_usage_error(error: BaseException) -> int:
@@ -195,12 +198,12 @@ def _print_usage_error(error: BaseException) -> int:
     if type(error).__name__ == "NoArgsIsHelpError":
         typer.echo(message)
         return EXIT_USAGE
-    command = context.command_path if context is not None else "streamlog"
+    command_path = context.command_path if context is not None else "streamlog"
     message = " ".join(message.split()).rstrip(".")
-    if command.endswith(" outbox") and "extra argument" in message:  # It may be a password.
+    if command_path.endswith(" outbox") and "extra argument" in message:  # It may be a password.
         message = "extra arguments; give the DSN as one value: --dsn 'host=db dbname=shop'"
-    see = " See" if message.endswith("?") else "; see"
-    echo(f"error: {redact_urls(message)}{see} '{command} --help'", err=True)
+    help_pointer = " See" if message.endswith("?") else "; see"
+    echo(f"error: {redact_urls(message)}{help_pointer} '{command_path} --help'", err=True)
     return EXIT_USAGE
 
 

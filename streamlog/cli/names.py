@@ -43,7 +43,7 @@ async def fetch_queue_names(target: TargetCluster) -> list[str]:
         return [queue.name for queue in await admin.list_queues()]
 
 
-def unknown_name_hint(kind: str, name: str, existing_names: Sequence[str]) -> str:
+def unknown_name_hint(resource_kind: str, name: str, existing_names: Sequence[str]) -> str:
     """Return advice for a topic, group or other name that does not exist.
 
     The advice suggests similar names from `existing_names`, or else a command to run next.
@@ -53,13 +53,13 @@ def unknown_name_hint(kind: str, name: str, existing_names: Sequence[str]) -> st
         if name.startswith(STORED_PREFIX):
             return f"it may be created only with its queue's first message; otherwise, {suggestion}"
         return suggestion
-    if kind == "topic" and is_internal(name):
+    if resource_kind == "topic" and is_internal(name):
         return "the cluster creates an internal topic when it first needs it"
     empty_hints_by_kind = {
         "topic": NO_TOPICS_HINT,
         "group": NO_GROUPS_HINT,
         "queue": NO_QUEUES_HINT,
     }
-    if existing_names or kind not in empty_hints_by_kind:
-        return f"'streamlog {kind} list' shows the existing ones"
-    return empty_hints_by_kind[kind].format(name)
+    if existing_names or resource_kind not in empty_hints_by_kind:
+        return f"'streamlog {resource_kind} list' shows the existing ones"
+    return empty_hints_by_kind[resource_kind].format(name)

@@ -44,15 +44,15 @@ def expand_option_groups(handler: Callable[..., Any]) -> Callable[..., Any]:
     ):
         return handler
     parameters = command_parameters(handler)
-    groups = {
+    group_classes_by_parameter = {
         name: parameter.annotation
         for name, parameter in parameters.items()
         if _is_option_group(parameter.annotation)
     }
 
     def run(values: dict[str, Any]) -> Any:
-        for name, group in groups.items():
-            values[name] = _pop_option_group(group, values)
+        for name, group_class in group_classes_by_parameter.items():
+            values[name] = _pop_option_group(group_class, values)
         return handler(**values)
 
     return wrap_command(handler, _flatten_option_groups(parameters.values()), run)
@@ -85,12 +85,12 @@ def _flatten_option_groups(parameters: Iterable[inspect.Parameter]) -> Iterator[
             yield parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)
 
 
-def _pop_option_group(group: type[OptionGroup], values: dict[str, Any]) -> OptionGroup:
-    """Build an `OptionGroup` from the parsed options in `values`, and remove those from `values`."""
+def _pop_option_group(group: type[OptionGroup], option_values: dict[str, Any]) -> OptionGroup:
+    """Build an `OptionGroup` from the parsed options in `option_values`, and remove those from `option_values`."""
     arguments: dict[str, Any] = {}
     for field in _field_parameters(group):
         if _is_option_group(field.annotation):
-            arguments[field.name] = _pop_option_group(field.annotation, values)
+            arguments[field.name] = _pop_option_group(field.annotation, option_values)
         else:
-            arguments[field.name] = values.pop(field.name)
+            arguments[field.name] = option_values.pop(field.name)
     return group(**arguments)

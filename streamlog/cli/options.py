@@ -42,16 +42,18 @@ def format_help_examples(*lines: str) -> str:
     return "\n".join(["\b", "Examples:", *(f"  {line}" for line in lines)])
 
 
-def template_fields_help(letters: Mapping[str, str]) -> str:
+def template_fields_help(meanings_by_letter: Mapping[str, str]) -> str:
     """Return the help section that lists the placeholders and escapes of `--format` templates."""
-    rows = {f"%{letter}": meaning for letter, meaning in letters.items()}
-    rows |= {
+    meanings_by_placeholder = {
+        f"%{letter}": meaning for letter, meaning in meanings_by_letter.items()
+    }
+    meanings_by_placeholder |= {
         "%%": "percent",
         r"\t \n \r \0 \\": "tab, newline, carriage return, null, backslash",
         r"\xHH \uHHHH": "a byte, a character",
     }
-    width = max(map(len, rows))
-    table = [f"  {field:{width}}  {meaning}" for field, meaning in rows.items()]
+    width = max(map(len, meanings_by_placeholder))
+    table = [f"  {field:{width}}  {meaning}" for field, meaning in meanings_by_placeholder.items()]
     return "\n".join(["\b", "Fields of --format:", *table, "", ""])
 
 
@@ -69,14 +71,18 @@ def number_argument(metavar: str, *, low: int = 1, high: int, meaning: str) -> A
     return typer.Argument(metavar=metavar, parser=whole_number_parser(low, high), help=meaning)
 
 
-def timeout_option(meaning: str) -> Any:
-    """Return a `--timeout` option with the help text `meaning`."""
-    return number_option("--timeout", low=0, high=TIMEOUT_S_MAX, metavar="SECONDS", meaning=meaning)
+def timeout_option(help_text: str) -> Any:
+    """Return a `--timeout` option with the help text `help_text`."""
+    return number_option(
+        "--timeout", low=0, high=TIMEOUT_S_MAX, metavar="SECONDS", meaning=help_text
+    )
 
 
-def replication_factor_option(meaning: str, *, low: int = 1) -> Any:
-    """Return a `--replication-factor` option with the help text `meaning`."""
-    return number_option("--replication-factor", "-r", low=low, high=REPLICAS_MAX, meaning=meaning)
+def replication_factor_option(help_text: str, *, low: int = 1) -> Any:
+    """Return a `--replication-factor` option with the help text `help_text`."""
+    return number_option(
+        "--replication-factor", "-r", low=low, high=REPLICAS_MAX, meaning=help_text
+    )
 
 
 def _parse_node_or_host(text: str) -> str:

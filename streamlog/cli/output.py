@@ -28,7 +28,7 @@ from streamlog.model.text import format_duration as format_duration  # noqa: PLC
 from streamlog.model.text import format_size as format_size  # noqa: PLC0414
 
 PARTITIONS_NAMED_MAX: Final = 8
-"""How many partitions of one topic a cell lists."""
+"""The most partition numbers of one topic that a table cell lists. The others are only counted."""
 
 Row = Mapping[str, Any]
 
@@ -102,30 +102,34 @@ def json_line(content: Any) -> str:
 
 def format_table(rows: Sequence[Row], columns: Sequence[str] | None = None) -> str:
     """Format at least one row as a table, with all columns unless `columns` is given."""
-    texts = []
+    column_texts = []
     for name in columns or rows[0]:
-        heading, form = _heading_and_formatter(name)
-        texts.append([heading.replace("_", " "), *(_cell_text(row[name], form) for row in rows)])
-    return align_columns(texts)
+        heading, format_value = _heading_and_formatter(name)
+        column_texts.append(
+            [heading.replace("_", " "), *(_cell_text(row[name], format_value) for row in rows)]
+        )
+    return align_columns(column_texts)
 
 
 def align_columns(columns: Iterable[Sequence[str]]) -> str:
     """Align columns of text side by side. Line breaks within a cell are escaped."""
-    texts = []
+    padded_columns = []
     for column in columns:
         cells = list(map(printable, column))
         width = max(map(len, cells))
-        texts.append([cell.ljust(width) for cell in cells])
-    return "\n".join("  ".join(line).rstrip() for line in zip(*texts, strict=True))
+        padded_columns.append([cell.ljust(width) for cell in cells])
+    return "\n".join("  ".join(line).rstrip() for line in zip(*padded_columns, strict=True))
 
 
 def format_log_fields(row: Row) -> str:
     """Format a row for a log line, as in `size=1.50MiB lag=4`."""
-    words = []
+    field_texts = []
     for name, value in row.items():
-        heading, form = _heading_and_formatter(name)
-        words.append(f"{heading}={printable(_cell_text(value, form)).replace(' ', '')}")
-    return " ".join(words)
+        heading, format_value = _heading_and_formatter(name)
+        field_texts.append(
+            f"{heading}={printable(_cell_text(value, format_value)).replace(' ', '')}"
+        )
+    return " ".join(field_texts)
 
 
 def format_utc_time(unix_ms: int) -> str:
@@ -155,25 +159,29 @@ _UNIT_FORMATS: Final[Mapping[str, tuple[str, Callable[[Any], str]]]] = {
     "_seconds": ("_time", lambda seconds: format_duration(seconds * 1_000)),
     "_records": ("", str),
 }
-"""Maps the suffix of a column's name to its replacement in the heading and to a formatter."""
+"""Maps the unit at the end of a column's name, such as `_ms`, to how a table shows that column.
+
+Each value holds the text that replaces the suffix in the heading, and the function that formats the
+column's values.
+"""
 
 
 _HEADING_OVERRIDES: Final = {"let_go": "deleted", "positions": "offsets"}
 """Table headings for the JSON fields that keep an older name for compatibility."""
 
 
-def _heading_and_formatter(name: str) -> tuple[str, Callable[[Any], str]]:
+def _heading_and_formatter(column_name: str) -> tuple[str, Callable[[Any], str]]:
     """Return a table column's heading, and the function that formats its values.
 
     Both depend on the unit at the end of the column's name, such as `_ms` or `_bytes`.
     """
-    for unit, (instead, form) in _UNIT_FORMATS.items():
-        if name.endswith(unit):
-            return name.removesuffix(unit) + instead, form
-    return _HEADING_OVERRIDES.get(name, name), str
+    for unit_suffix, (heading_suffix, format_value) in _UNIT_FORMATS.items():
+        if column_name.endswith(unit_suffix):
+            return column_name.removesuffix(unit_suffix) + heading_suffix, format_value
+    return _HEADING_OVERRIDES.get(column_name, column_name), str
 
 
-def _cell_text(value: object, form: Callable[[Any], str] = str) -> str:
+def _cell_text(value: object, format_value: Callable[[Any], str] = str) -> str:
     match value:
         case Cell():
             return _cell_text(value.text)
@@ -186,7 +194,7 @@ def _cell_text(value: object, form: Callable[[Any], str] = str) -> str:
         case str():
             return value
         case _:
-            return form(value)
+            return format_value(value)
 
 
 def _cell_json_value(cell: object) -> Any:

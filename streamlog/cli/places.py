@@ -1,4 +1,7 @@
-"""Parses the partitions that `--topic` selects, and resolves positions in them to offsets."""
+"""Parses the partitions that `--topic` selects, and converts a position in them to offsets.
+
+A position here is what a user gives on the command line, such as `start`, `end` or a time.
+"""
 
 from __future__ import annotations
 
@@ -39,31 +42,31 @@ TopicPartitionsOption = Annotated[
 ]
 
 
-def parse_topic_selections(texts: Iterable[str]) -> list[PartitionSelection]:
+def parse_topic_selections(option_values: Iterable[str]) -> list[PartitionSelection]:
     """Parse the values of `--topic`. Raises CommandFailed if one is invalid or repeats a topic."""
-    choices: dict[str, PartitionSelection] = {}
-    for text in texts:
-        topic, colon, tail = text.partition(":")
-        if not topic or (colon and not tail):
+    selections_by_topic: dict[str, PartitionSelection] = {}
+    for text in option_values:
+        topic, colon, ranges_text = text.partition(":")
+        if not topic or (colon and not ranges_text):
             raise _invalid_topic_error(text)
-        if topic in choices:
+        if topic in selections_by_topic:
             raise CommandFailed(f"--topic {topic} is given twice", EXIT_USAGE)
-        choices[topic] = PartitionSelection(
-            topic, _parse_partition_numbers(text, tail) if colon else None
+        selections_by_topic[topic] = PartitionSelection(
+            topic, _parse_partition_numbers(text, ranges_text) if colon else None
         )
-    return list(choices.values())
+    return list(selections_by_topic.values())
 
 
-def _parse_partition_numbers(text: str, ranges_text: str) -> tuple[int, ...]:
+def _parse_partition_numbers(option_value: str, ranges_text: str) -> tuple[int, ...]:
     numbers: dict[int, None] = {}
     for range_text in ranges_text.split(","):
         match = _PARTITION_RANGE.fullmatch(range_text)
         if match is None:
-            raise _invalid_topic_error(text)
+            raise _invalid_topic_error(option_value)
         first = int(match[1])
         last = int(match[2] or match[1])
         if not first <= last <= ID_MAX or last - first >= 1_000_000:
-            raise _invalid_topic_error(text)
+            raise _invalid_topic_error(option_value)
         numbers.update(dict.fromkeys(range(first, last + 1)))
     return tuple(sorted(numbers))
 

@@ -99,24 +99,27 @@ def create_profile(
     )
 
 
-def _validate_security_options(texts: dict[str, str]) -> dict[str, str]:
+def _validate_security_options(security_options: dict[str, str]) -> dict[str, str]:
     """Validate a profile's TLS and login options, and return them with absolute file paths.
 
     Raises CommandFailed.
     """
-    if not texts:
-        return texts
+    if not security_options:
+        return security_options
     from streamlog.client.connections.credential_files import absolute_path
     from streamlog.client.connections.real_environment import build_environment
 
-    options_without_user = {key: text for key, text in texts.items() if key != "user"}
+    options_without_user = {key: text for key, text in security_options.items() if key != "user"}
     try:
-        options_to_validate = options_without_user if security.lacks_password(texts) else texts
+        options_to_validate = (
+            options_without_user if security.lacks_password(security_options) else security_options
+        )
         build_environment("", security.build_security(options_to_validate, ask=False), None)
     except ValueError as error:
         raise CommandFailed(security.replace_argument_names(str(error)), EXIT_USAGE) from None
     return {
-        key: str(absolute_path(text)) if "_file" in key else text for key, text in texts.items()
+        key: str(absolute_path(text)) if "_file" in key else text
+        for key, text in security_options.items()
     }
 
 
@@ -160,17 +163,17 @@ def show_profile(
         if target.note:
             typer.echo(f"note: {target.note}", err=True)
         row = {"bootstrap": target.bootstrap, "from": target.source}
-        texts = security.merge_security_settings({}, os.environ, target.profile_security)
+        security_options = security.merge_security_settings({}, os.environ, target.profile_security)
     else:
         saved_profiles = profiles.load_profiles(_profiles_path())
         saved_profiles.bootstrap_of(name)
         row = _profile_row(saved_profiles, name)
-        texts = dict(saved_profiles.security.get(name, {}))
+        security_options = dict(saved_profiles.security.get(name, {}))
     lines = [
         format_table([row]),
-        *(f"{security.flag_name(key)} {text}" for key, text in texts.items()),
+        *(f"{security.flag_name(key)} {text}" for key, text in security_options.items()),
     ]
-    print_result("\n".join(lines), row | texts, output)
+    print_result("\n".join(lines), row | security_options, output)
 
 
 def delete_profile(

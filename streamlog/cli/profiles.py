@@ -40,7 +40,7 @@ class Profiles:
     """
 
     bootstraps: Mapping[str, str] = field(default_factory=dict)
-    """Addresses ("host:port,host:port") by name."""
+    """The bootstrap addresses ("host:port,host:port") of each profile, by the profile's name."""
     current: str | None = None
     security: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     """The TLS and login options of each profile that has any, keyed as in SECURITY_KEYS."""
@@ -117,9 +117,9 @@ def profiles_file(environment: Mapping[str, str]) -> Path:
 
     A relative XDG_CONFIG_HOME is ignored, as the XDG base directory specification asks.
     """
-    base = environment.get("XDG_CONFIG_HOME", "")
-    if base.startswith("/"):
-        return Path(base) / "streamlog" / "profiles.toml"
+    config_home = environment.get("XDG_CONFIG_HOME", "")
+    if config_home.startswith("/"):
+        return Path(config_home) / "streamlog" / "profiles.toml"
     try:
         return Path.home() / ".config" / "streamlog" / "profiles.toml"
     except RuntimeError as error:
@@ -140,23 +140,23 @@ def load_profiles(path: Path) -> Profiles:
         raise CommandFailed(
             error.message_for(f"the file of profiles {path}"), EXIT_USAGE
         ) from error
-    tables: dict[str, Any] = {}
-    for key, value in content.items():
-        if key == "profiles" and isinstance(value, dict):
-            tables |= _flatten_profile_tables(value)
-        elif key != "current" or not isinstance(value, str):
+    tables_by_profile: dict[str, Any] = {}
+    for key, toml_value in content.items():
+        if key == "profiles" and isinstance(toml_value, dict):
+            tables_by_profile |= _flatten_profile_tables(toml_value)
+        elif key != "current" or not isinstance(toml_value, str):
             raise CommandFailed(
                 f'{path}: {key!r} is not understood; the file holds current = "NAME" and a table'
                 " [profiles.NAME] for each profile",
                 EXIT_USAGE,
             )
     bootstraps: dict[str, str] = {}
-    security: dict[str, dict[str, str]] = {}
-    for name, value in tables.items():
-        bootstraps[name] = _parse_bootstrap(path, name, value)
-        if texts := _parse_security(path, name, value):
-            security[name] = texts
-    return Profiles(bootstraps, content.get("current"), security)
+    security_by_profile: dict[str, dict[str, str]] = {}
+    for name, toml_value in tables_by_profile.items():
+        bootstraps[name] = _parse_bootstrap(path, name, toml_value)
+        if security_options := _parse_security(path, name, toml_value):
+            security_by_profile[name] = security_options
+    return Profiles(bootstraps, content.get("current"), security_by_profile)
 
 
 def _flatten_profile_tables(
@@ -189,22 +189,22 @@ def _parse_bootstrap(path: Path, name: str, value: Any) -> str:
     return bootstrap
 
 
-def _parse_security(path: Path, name: str, table: Mapping[str, Any]) -> dict[str, str]:
-    texts = {}
+def _parse_security(path: Path, profile_name: str, table: Mapping[str, Any]) -> dict[str, str]:
+    security_options = {}
     for key, value in table.items():
-        location = f"{path}: {key} of the profile {name!r}"
+        location = f"{path}: {key} of the profile {profile_name!r}"
         if key == "bootstrap":
             continue
         if key not in SECURITY_KEYS:
             raise CommandFailed(f"{location} is unknown; {_unknown_key_advice(key)}", EXIT_USAGE)
         if key == "tls":
-            texts[key] = str(value).lower()
+            security_options[key] = str(value).lower()
         elif not isinstance(value, str):
             raise CommandFailed(f"{location} must be a quoted string", EXIT_USAGE)
         else:
             is_path = key.endswith("_file") and not value.startswith("~")
-            texts[key] = str(path.parent / value) if is_path else value
-    return texts
+            security_options[key] = str(path.parent / value) if is_path else value
+    return security_options
 
 
 def _unknown_key_advice(key: str) -> str:
@@ -233,15 +233,15 @@ def save_profiles(path: Path, profiles: Profiles) -> None:
     try:
         path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         # mkstemp gives 0600, and the rename keeps it.
-        descriptor, temporary = tempfile.mkstemp(prefix=".profiles-", dir=path.parent)
+        descriptor, temporary_path = tempfile.mkstemp(prefix=".profiles-", dir=path.parent)
         try:
             with os.fdopen(descriptor, "w", encoding="utf-8") as file:
                 file.write("\n".join(lines) + "\n")
                 file.flush()
                 os.fsync(file.fileno())
-            Path(temporary).replace(path)
+            Path(temporary_path).replace(path)
         except BaseException:
-            Path(temporary).unlink(missing_ok=True)
+            Path(temporary_path).unlink(missing_ok=True)
             raise
     except OSError as error:
         raise CommandFailed(f"cannot write the profiles in {path}: {error.strerror}") from error

@@ -21,9 +21,9 @@ if TYPE_CHECKING:
 
 REFRESH_INTERVAL_S: Final = 1.0
 STALL_REPORT_DELAY_S: Final = 5.0
-"""Problems that pass within this time are not reported."""
+"""How long a command's work must stay stalled before the progress display reports the cause."""
 REPORT_INTERVAL_S: Final = 30.0
-"""How often a lasting problem is reported when there is no terminal."""
+"""How often a stalled command prints the cause of the stall when there is no terminal."""
 
 
 class StatusLine:
@@ -127,33 +127,35 @@ class ProgressDisplay:
 
     async def _refresh_forever(self) -> None:
         """Redraw the progress line every second. If the work stays stalled, show the reason instead."""
-        since_s: float | None = None
-        reported_s = -math.inf
+        stalled_since_s: float | None = None
+        last_reported_at_s = -math.inf
         while True:
             await asyncio.sleep(REFRESH_INTERVAL_S)
             now_s = time.monotonic()
             line = self.render_line(now_s)
-            trouble = self.trouble()
-            if trouble is None:
-                since_s = None
-            elif since_s is None:
-                since_s = now_s
-            if since_s is not None and now_s - since_s >= STALL_REPORT_DELAY_S:
-                line = f"waiting for {now_s - since_s:.0f} s: {trouble}"
-                if not self._is_visible and now_s - reported_s >= REPORT_INTERVAL_S:
+            stall_cause = self.trouble()
+            if stall_cause is None:
+                stalled_since_s = None
+            elif stalled_since_s is None:
+                stalled_since_s = now_s
+            if stalled_since_s is not None and now_s - stalled_since_s >= STALL_REPORT_DELAY_S:
+                line = f"waiting for {now_s - stalled_since_s:.0f} s: {stall_cause}"
+                if not self._is_visible and now_s - last_reported_at_s >= REPORT_INTERVAL_S:
                     print_note(line)
-                    reported_s = now_s
+                    last_reported_at_s = now_s
             self._status_line.show(line)
 
     def render_line(self, now_s: float) -> str:
         """Return the progress line, with the rates since the previous call."""
-        before_s, records, size_bytes = self._previous_sample
+        previous_sample_at_s, previous_record_count, previous_size_bytes = self._previous_sample
         self._previous_sample = (now_s, self.records, self.size_bytes)
-        passed_s = max(now_s - before_s, 1e-9)
-        share = self.records / self._total_records if self._total_records else self.share
-        part = "" if share is None else f" ({share:.0%})"
+        elapsed_s = max(now_s - previous_sample_at_s, 1e-9)
+        completed_fraction = (
+            self.records / self._total_records if self._total_records else self.share
+        )
+        percentage_text = "" if completed_fraction is None else f" ({completed_fraction:.0%})"
         return (
-            f"{self.records:,} records{part}, {format_size(self.size_bytes)};"
-            f" {(self.records - records) / passed_s:,.0f} records/s,"
-            f" {format_size((self.size_bytes - size_bytes) / passed_s)}/s"
+            f"{self.records:,} records{percentage_text}, {format_size(self.size_bytes)};"
+            f" {(self.records - previous_record_count) / elapsed_s:,.0f} records/s,"
+            f" {format_size((self.size_bytes - previous_size_bytes) / elapsed_s)}/s"
         )

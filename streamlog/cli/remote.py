@@ -37,8 +37,9 @@ ResultT = TypeVar("ResultT")
 
 CONNECT_TIMEOUT_S: Final = 5.0
 RETRY_TIMEOUT_MS: Final = 10_000
-"""How long a command retries, for example during an election. It is short because a user is
-waiting.
+"""How long a command retries a failed call to the cluster, for example during an election.
+
+It is short because a user is waiting.
 """
 SUGGESTION_TIMEOUT_S: Final = 2.0
 
@@ -84,7 +85,10 @@ CONNECTION_OPTIONS: Final = {
 _LOGIN_OPTION: Final = Annotated[
     str | None, security.security_option("user", "--login", hidden=True)
 ]
-"""The option that replaces `--user` in a command that has a `--user` of its own."""
+"""The `--login` option, which names the user to log in as.
+
+It takes the place of `--user` in a command whose own `--user` option means something else.
+"""
 
 
 def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
@@ -95,13 +99,13 @@ def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
     must be a coroutine function.
     """
     parameters = command_parameters(handler)
-    options: dict[str, Any] = dict(CONNECTION_OPTIONS)
+    annotations_by_option: dict[str, Any] = dict(CONNECTION_OPTIONS)
     if "user" in parameters:
-        del options["user"]
-        options["login"] = _LOGIN_OPTION
+        del annotations_by_option["user"]
+        annotations_by_option["login"] = _LOGIN_OPTION
 
     def run(values: dict[str, Any]) -> None:
-        connection_values = {name: values.pop(name) for name in options}
+        connection_values = {name: values.pop(name) for name in annotations_by_option}
         connection_values.setdefault("user", connection_values.get("login"))
         target = resolve_target(
             connection_values["bootstrap"], connection_values["profile"], os.environ
@@ -121,7 +125,7 @@ def with_connection_options(handler: Callable[..., Any]) -> Callable[..., None]:
     ]
     connection_parameters = [
         inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=None, annotation=annotation)
-        for name, annotation in options.items()
+        for name, annotation in annotations_by_option.items()
     ]
     return wrap_command(handler, [*own_parameters, *connection_parameters], run)
 
@@ -140,15 +144,17 @@ class _UnreachableAdmin:
 
 
 async def _call_with_admin(
-    handler: Callable[..., Coroutine[Any, Any, None]], target: TargetCluster, values: dict[str, Any]
+    handler: Callable[..., Coroutine[Any, Any, None]],
+    target: TargetCluster,
+    option_values: dict[str, Any],
 ) -> None:
     try:
         await _check_reachable(target)
     except CommandFailed as failure:
-        await handler(admin=_UnreachableAdmin(failure), **values)
+        await handler(admin=_UnreachableAdmin(failure), **option_values)
         return
     async with new_admin_client(target) as admin:
-        await handler(admin=admin, **values)
+        await handler(admin=admin, **option_values)
 
 
 def command_call_policy() -> CallPolicy:
@@ -165,14 +171,16 @@ def new_admin_client(target: TargetCluster) -> Admin:
     return Admin(**target.client_arguments(), policy=command_call_policy())
 
 
-def new_command_client(target: TargetCluster, **changes: Any) -> Client:
+def new_command_client(target: TargetCluster, **policy_overrides: Any) -> Client:
     """Return a `Client` for the cluster, with the timeouts of `command_call_policy`.
 
-    `changes` override fields of that policy.
+    `policy_overrides` override fields of that policy.
     """
     from streamlog.client import Client
 
-    return Client(**target.client_arguments(), policy=replace(command_call_policy(), **changes))
+    return Client(
+        **target.client_arguments(), policy=replace(command_call_policy(), **policy_overrides)
+    )
 
 
 def run_command(
@@ -193,7 +201,7 @@ def run_command(
         work.close()  # Ctrl-C may have arrived before the coroutine started.
 
 
-_CLIENT_EVENT_NOTES: Final = EventNoteHandler(
+_CLIENT_EVENT_NOTE_HANDLER: Final = EventNoteHandler(
     print_note, "reading_awaits_transaction", "fetch_keeps_failing"
 )
 """The log handler that prints a note when reading waits for a transaction or fetches keep failing.
@@ -203,15 +211,15 @@ Commands print their own messages about the client's other log events.
 
 
 def _run_event_loop(
-    work: Coroutine[Any, Any, ResultT],
+    command_coroutine: Coroutine[Any, Any, ResultT],
     target: TargetCluster,
     check_reachable: bool,
-    missing_topic: str,
+    missing_topic_advice: str,
 ) -> ResultT:
     from streamlog.client import ClientError, GroupUnknown, QueueUnknown, TopicUnknown
     from streamlog.client.connections.process import on_loop_error
 
-    logging.getLogger("streamlog.client").addHandler(_CLIENT_EVENT_NOTES)
+    logging.getLogger("streamlog.client").addHandler(_CLIENT_EVENT_NOTE_HANDLER)
 
     was_terminated = False
 
@@ -233,11 +241,11 @@ def _run_event_loop(
         if check_reachable:
             await _check_reachable(target)
         try:
-            return await work
+            return await command_coroutine
         except TopicUnknown as error:
             message = f"{error}{await _suggest_similar_name('topic', error, target)}"
-            if missing_topic and "topic create" not in message:
-                message += f"{'' if message.endswith('?') else ';'} {missing_topic}"
+            if missing_topic_advice and "topic create" not in message:
+                message += f"{'' if message.endswith('?') else ';'} {missing_topic_advice}"
             raise CommandFailed(message) from error
         except QueueUnknown as error:
             raise CommandFailed(
@@ -306,7 +314,9 @@ def _first_quoted_name(error: ClientError) -> str:
     return "" if quoted_match is None else quoted_match[1]
 
 
-async def _suggest_similar_name(kind: str, error: ClientError, target: TargetCluster) -> str:
+async def _suggest_similar_name(
+    resource_kind: str, error: ClientError, target: TargetCluster
+) -> str:
     """Return a suggestion to append to an error about an unknown topic, consumer group or queue.
 
     Return "" if the existing names cannot be fetched.
@@ -320,11 +330,11 @@ async def _suggest_similar_name(kind: str, error: ClientError, target: TargetClu
                 "topic": fetch_topic_names,
                 "group": fetch_group_names,
                 "queue": fetch_queue_names,
-            }[kind](target)
+            }[resource_kind](target)
     except (ClientError, TimeoutError):
         return ""
     return (
-        f"; {unknown_name_hint(kind, name, existing_names)}"
+        f"; {unknown_name_hint(resource_kind, name, existing_names)}"
         if name and name not in existing_names
         else ""
     )

@@ -19,13 +19,16 @@ if TYPE_CHECKING:
     from streamlog.client import Security
 
 SettingSources: TypeAlias = Mapping[str, str]
-"""The names by which messages refer to TLS and login settings, so that they show where each was set.
+"""Maps each TLS or login setting to where the user gave it, in the words that error messages use.
 
-For the key "ca_file", that is "--ca-file", "STREAMLOG_CA_FILE" or "ca_file (in the profile 'prod')".
+For the key "ca_file", the value is "--ca-file", "STREAMLOG_CA_FILE" or
+"ca_file (in the profile 'prod')".
 """
 NO_SOURCES: Final[SettingSources] = MappingProxyType({})
 
-_ARGUMENT_PATTERN: Final = r"^(tls|mechanism)(?= is )|(?<!\S)(ca|cert|key|password|token)_file\b"
+_SECURITY_ARGUMENT_NAME_PATTERN: Final = (
+    r"^(tls|mechanism)(?= is )|(?<!\S)(ca|cert|key|password|token)_file\b"
+)
 
 
 def flag_name(key: str) -> str:
@@ -54,7 +57,7 @@ def security_options_as_text(options: Mapping[str, Any]) -> dict[str, str]:
 
 
 def merge_security_settings(
-    options: Mapping[str, Any], environment: Mapping[str, str], profile: Mapping[str, str]
+    options: Mapping[str, Any], environment: Mapping[str, str], profile_settings: Mapping[str, str]
 ) -> dict[str, str]:
     """Merge the TLS and login settings from the options, the environment and the profile.
 
@@ -63,41 +66,46 @@ def merge_security_settings(
     result's keys are the argument names of `Security`.
     """
     variables = {key: environment.get(variable_name(key)) or None for key in SECURITY_OPTION_HELP}
-    merged_settings = dict(profile)
-    for layer in map(security_options_as_text, (variables, options)):
+    merged_settings = dict(profile_settings)
+    for overriding_settings in map(security_options_as_text, (variables, options)):
         is_other_user = (
-            "user" in layer and merged_settings.get("user", layer["user"]) != layer["user"]
+            "user" in overriding_settings
+            and merged_settings.get("user", overriding_settings["user"])
+            != overriding_settings["user"]
         )
-        if is_other_user or layer.keys() & {"token_file", "cert_file"}:
+        if is_other_user or overriding_settings.keys() & {"token_file", "cert_file"}:
             merged_settings.pop("user", None)
             merged_settings.pop("password_file", None)
-        if layer.keys() & {"user", "password_file", "cert_file"}:
+        if overriding_settings.keys() & {"user", "password_file", "cert_file"}:
             merged_settings.pop("token_file", None)
-        merged_settings |= layer
+        merged_settings |= overriding_settings
     return merged_settings
 
 
 def find_setting_sources(
-    texts: Mapping[str, str],
+    security_settings: Mapping[str, str],
     options: Mapping[str, Any],
     environment: Mapping[str, str],
     profile_name: str | None,
 ) -> SettingSources:
-    """Return the source of each setting in `texts`, which is a result of `merge_security_settings`."""
+    """Return the option, environment variable or profile from which each TLS or login setting came.
+
+    `security_settings` is a result of `merge_security_settings`.
+    """
     given_options = security_options_as_text(options)
 
-    def name_source(key: str) -> str:
+    def describe_setting_source(key: str) -> str:
         if key in given_options:
             return flag_name(key)
         if environment.get(variable_name(key)):
             return variable_name(key)
         return f"{key} (in the profile {profile_name!r})"
 
-    return {key: name_source(key) for key in texts}
+    return {key: describe_setting_source(key) for key in security_settings}
 
 
 def build_security(
-    texts: Mapping[str, str], *, ask: bool, sources: SettingSources = NO_SOURCES
+    security_settings: Mapping[str, str], *, ask: bool, sources: SettingSources = NO_SOURCES
 ) -> Security:
     """Convert the TLS and login settings from text into the client's `Security` object.
 
@@ -109,17 +117,19 @@ def build_security(
 
     _check_variables_name_one_login(sources)
     try:
-        arguments = security_arguments(texts)
-        if ask and lacks_password(texts):
+        arguments = security_arguments(security_settings)
+        if ask and lacks_password(security_settings):
             arguments["password"] = ask_password(
                 f"password of {arguments['user']}", "--password-file"
             )
         if "password_file" in arguments and "user" not in arguments:
             raise ValueError("password_file needs --user (at 'access check': --login)")
-        for secret, read in (("password", read_password), ("token", read_token)):
-            name = f"{secret}_file"
-            if ask and name in arguments and _is_pipe(arguments[name]):
-                arguments[secret] = read(name, Path(arguments.pop(name)), once=True)
+        for secret_kind, read_secret in (("password", read_password), ("token", read_token)):
+            file_argument_name = f"{secret_kind}_file"
+            if ask and file_argument_name in arguments and _is_pipe(arguments[file_argument_name]):
+                arguments[secret_kind] = read_secret(
+                    file_argument_name, Path(arguments.pop(file_argument_name)), once=True
+                )
         return Security(**arguments)
     except ValueError as error:
         raise CommandFailed(replace_argument_names(str(error), sources), EXIT_USAGE) from None
@@ -127,9 +137,11 @@ def build_security(
 
 def _check_variables_name_one_login(sources: SettingSources) -> None:
     """Raise CommandFailed if environment variables name both a password login and a token."""
-    keys = [key for key, source in sources.items() if source == variable_name(key)]
-    password_variables = [variable_name(key) for key in ("user", "password_file") if key in keys]
-    if password_variables and "token_file" in keys:
+    keys_from_environment = [key for key, source in sources.items() if source == variable_name(key)]
+    password_variables = [
+        variable_name(key) for key in ("user", "password_file") if key in keys_from_environment
+    ]
+    if password_variables and "token_file" in keys_from_environment:
         raise CommandFailed(
             "the environment has two logins, and a command uses only one; unset"
             f" {' and '.join(password_variables)} to log in with the token, or unset"
@@ -138,9 +150,12 @@ def _check_variables_name_one_login(sources: SettingSources) -> None:
         )
 
 
-def lacks_password(texts: Mapping[str, str]) -> bool:
+def lacks_password(security_settings: Mapping[str, str]) -> bool:
     """Return whether a user is given without a password file or a token file."""
-    return "user" in texts and not texts.keys() & {"password_file", "token_file"}
+    return "user" in security_settings and not security_settings.keys() & {
+        "password_file",
+        "token_file",
+    }
 
 
 def _is_pipe(file: str) -> bool:
@@ -167,10 +182,13 @@ def ask_password(password_label: str, alternative_flag: str) -> str:
 
 
 def replace_argument_names(message: str, sources: SettingSources = NO_SOURCES) -> str:
-    """Replace names such as `ca_file` in a client's error message with their sources.
+    """Rewrite a client's error message so that it names TLS and login settings as the user gave them.
 
-    A setting without a source is named by its flag, such as `--ca-file`.
+    An argument name such as `ca_file` is replaced with its option, environment variable or profile
+    entry from `sources`. A setting that is not in `sources` is named by its flag, such as `--ca-file`.
     """
     return re.sub(
-        _ARGUMENT_PATTERN, lambda match: sources.get(match[0]) or flag_name(match[0]), message
+        _SECURITY_ARGUMENT_NAME_PATTERN,
+        lambda match: sources.get(match[0]) or flag_name(match[0]),
+        message,
     )

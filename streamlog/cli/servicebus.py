@@ -58,8 +58,10 @@ def apply_emulator_config(
             f"would {change.verb} {change.label}" if dry_run else f"{change.verb}d {change.label}"
             for change in changes
         ]
-        content = {"changes": [change._asdict() for change in changes], "dry_run": dry_run}
-        print_result("\n".join(lines) or "the cluster already matches the file", content, output)
+        json_result = {"changes": [change._asdict() for change in changes], "dry_run": dry_run}
+        print_result(
+            "\n".join(lines) or "the cluster already matches the file", json_result, output
+        )
 
     run_command(work(), target)
 

@@ -64,11 +64,11 @@ class TargetCluster:
         """
         if directory := options.get("node_certs_dir"):
             return replace(self, node_certs_dir=Path(directory))
-        texts = merge_security_settings(options, environment, self.profile_security)
-        if not texts:
+        security_settings = merge_security_settings(options, environment, self.profile_security)
+        if not security_settings:
             return self
-        sources = find_setting_sources(texts, options, environment, self.profile_name)
-        security = build_security(texts, ask=ask, sources=sources)
+        sources = find_setting_sources(security_settings, options, environment, self.profile_name)
+        security = build_security(security_settings, ask=ask, sources=sources)
         return replace(self, security=security, setting_sources=sources)
 
     def client_arguments(self) -> dict[str, Any]:
@@ -91,10 +91,12 @@ def parse_addresses(bootstrap: str, source: str) -> tuple[str, ...]:
     """Parse "host:port,host:port". Raises CommandFailed."""
     addresses = tuple(part.strip() for part in bootstrap.split(",") if part.strip())
     for address in addresses:
-        split = split_address(address)
-        if split is None or split[1] == 0:
-            flag = address.lower() in {"true", "false"}
-            hint = "; a node forms a new cluster with STREAMLOG_NEW_CLUSTER" if flag else ""
+        host_and_port = split_address(address)
+        if host_and_port is None or host_and_port[1] == 0:
+            is_boolean_text = address.lower() in {"true", "false"}
+            hint = (
+                "; a node forms a new cluster with STREAMLOG_NEW_CLUSTER" if is_boolean_text else ""
+            )
             raise CommandFailed(
                 f"{address!r} is not host:port with a port of 1 to {PORT_MAX} (from {source}){hint}",
                 EXIT_USAGE,
@@ -141,8 +143,10 @@ def _ignored_variable_warnings(environment: Mapping[str, str]) -> list[str]:
     ]
     for name in sorted(environment.keys() - known_variables):
         if name.upper().startswith("STREAMLOG_"):
-            word = name.upper().split("_")[1]
-            if close_matches := get_close_matches(word, ("BOOTSTRAP", "PROFILE"), n=1, cutoff=0.8):
+            first_word_after_prefix = name.upper().split("_")[1]
+            if close_matches := get_close_matches(
+                first_word_after_prefix, ("BOOTSTRAP", "PROFILE"), n=1, cutoff=0.8
+            ):
                 variable_warnings.append(
                     f"{name} is unknown (did you mean STREAMLOG_{close_matches[0]}?)"
                 )

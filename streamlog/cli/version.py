@@ -14,16 +14,20 @@ from streamlog.model.version import SOFTWARE, VERSION
 
 def print_version(output: OutputOption = OutputFormat.TABLE) -> None:
     """Print the version, and whether the compiled codec is on."""
-    python = platform.python_version()
-    why_not = compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not
-    state = f"off ({why_not})" if why_not else "on"
-    content = {
+    python_version = platform.python_version()
+    codec_off_reason = compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not
+    codec_state_text = f"off ({codec_off_reason})" if codec_off_reason else "on"
+    json_result = {
         "version": VERSION,
-        "python": python,
-        "compiled_codec": not why_not,
-        "reason": why_not or None,
+        "python": python_version,
+        "compiled_codec": not codec_off_reason,
+        "reason": codec_off_reason or None,
     }
-    print_result(f"{SOFTWARE}\nPython {python}\ncompiled codec: {state}", content, output)
+    print_result(
+        f"{SOFTWARE}\nPython {python_version}\ncompiled codec: {codec_state_text}",
+        json_result,
+        output,
+    )
 
 
 COMMAND: Final = CliCommand(

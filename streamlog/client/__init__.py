@@ -363,15 +363,21 @@ _LAZY_MODULES: Final = (
     ".schemas.serializer",
     ".schemas.deserializer",
 )
-"""The modules that are imported on the first use of a public name, in order, until one has the name."""
-_MODULES_BY_NAME: Final = {"Admin": (".operate.admin",)}
-"""The modules of names that skip that search. Most commands need only `Admin`, and should start fast."""
+"""The modules in which the package searches for a public name when that name is first used.
+
+They are imported in this order, until one of them has the name.
+"""
+_LAZY_IMPORT_SHORTCUTS: Final = {"Admin": (".operate.admin",)}
+"""Maps a public name directly to its module, so that the search through `_LAZY_MODULES` is skipped.
+
+Most commands need only `Admin`, and should start fast.
+"""
 
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> object:
         if name in __all__:
-            for module in _MODULES_BY_NAME.get(name, _LAZY_MODULES):
+            for module in _LAZY_IMPORT_SHORTCUTS.get(name, _LAZY_MODULES):
                 attribute = getattr(import_module(module, __name__), name, None)
                 # A module may also have imported another class of this name, such as `Message`.
                 if getattr(attribute, "__module__", "").startswith("streamlog."):

@@ -21,7 +21,7 @@ _PAIR_TYPES: Final = (tuple, list)
 OFFSET_MAX: Final = 2**63 - 1
 
 Partitions = tuple[str, int] | Collection[tuple[str, int]]
-"""One (topic, number) pair, or a collection of pairs."""
+"""One partition as a (topic name, partition number) pair, or a collection of such pairs."""
 
 TimeMs = int | datetime
 """Unix milliseconds, or a datetime that knows its time zone."""
@@ -29,8 +29,11 @@ TimeMs = int | datetime
 Milliseconds = float | timedelta
 """A duration in an argument whose name ends in `_ms`: a number of milliseconds, or a timedelta."""
 
-_DURATIONS_MS: Final = range(1_000, 10**11)
-"""Numbers that were probably meant as durations, because as Unix times they are before March 1973."""
+_LIKELY_DURATIONS_MS: Final = range(1_000, 10**11)
+"""The numbers that are refused as expiry times, because they were probably meant as durations.
+
+As Unix milliseconds, they would be before March 1973.
+"""
 
 
 @overload
@@ -256,7 +259,7 @@ def checked_expiry_ms(name: str, time: object) -> int:
     Also raises ValueError for a number so small that it was probably meant as a duration.
     """
     expiry_ms = checked_time_ms(name, time)
-    if expiry_ms in _DURATIONS_MS and not isinstance(time, datetime):
+    if expiry_ms in _LIKELY_DURATIONS_MS and not isinstance(time, datetime):
         raise ValueError(
             f"{name} is {expiry_ms}, which was decades ago in Unix milliseconds; give a point in time"
             " and not a duration, such as datetime.now(UTC) + timedelta(minutes=5)"

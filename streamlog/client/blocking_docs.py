@@ -13,7 +13,7 @@ from typing import Final, TypeVar
 
 FunctionT = TypeVar("FunctionT", bound=Callable[..., object])
 
-_EXAMPLE: Final = "Example:\n"
+_EXAMPLE_HEADING: Final = "Example:\n"
 _ASYNC_KEYWORD: Final = re.compile(r"\b(?:async|await) ")
 _CLASS_IMPORT: Final = re.compile(r"(?<=from streamlog\.client)(?= import \w+\n)")
 
@@ -51,5 +51,5 @@ def wrapper_of(counterpart: Callable[..., object]) -> Callable[[FunctionT], Func
 
 def _with_blocking_example(docstring: str) -> str:
     """Rewrite the example, which is the last section of a docstring, to blocking code."""
-    text, heading, example = docstring.partition(_EXAMPLE)
+    text, heading, example = docstring.partition(_EXAMPLE_HEADING)
     return text + heading + _ASYNC_KEYWORD.sub("", example)

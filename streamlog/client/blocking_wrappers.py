@@ -1305,7 +1305,7 @@ class AdminWrappers:
 
     @wrapper_of(Admin.describe_transaction)
     def describe_transaction(self, transactional_id: str) -> TransactionDescription:
-        """Describe the latest transaction of a transactional id, and its lost ones.
+        """Describe the latest transaction of a transactional id, and any of its lost transactions.
 
         The asyncio client's [`Admin.describe_transaction`][streamlog.client.Admin.describe_transaction] has the details.
         """
@@ -1320,7 +1320,7 @@ class AdminWrappers:
         lost_only: bool = False,
         validate_only: bool = False,
     ) -> TransactionAbort:
-        """Abort the running transaction of a transactional id, and end its lost ones.
+        """Abort the running transaction of a transactional id, and end its lost transactions.
 
         The asyncio client's [`Admin.abort_transaction`][streamlog.client.Admin.abort_transaction] has the details.
         """
@@ -1827,7 +1827,7 @@ class ReadingWrappers:
 
     @property
     def progress(self) -> ReadingProgress:
-        """The current progress. Any thread may read it."""
+        """How many records and offsets have been read so far. Any thread may access this."""
         return self._aio.progress
 
     @wrapper_of(Reading.to_arrow)
@@ -1922,10 +1922,11 @@ class TableWrappers:
 
     @property
     def staleness_ms(self) -> float:
-        """The table reflects every record that was acknowledged more than this long ago.
+        """An upper bound on how far the table lags behind its topic, in milliseconds.
 
-        It is an upper bound, which normally stays below about 5,000 ms. It grows while the table
-        cannot reach the cluster or falls behind, and is infinite until the table is loaded.
+        The table reflects every record that was acknowledged more than this long ago. The value normally
+        stays below about 5,000 ms. It grows while the table cannot reach the cluster or falls behind, and
+        is infinite until the table is loaded.
         """
         return self._worker.call(lambda: self._aio.staleness_ms)
 

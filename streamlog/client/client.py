@@ -446,7 +446,10 @@ class Client(ScheduledMessageMethods):
         return SchemaDeserializer(self._schema_cache, self._check_may_fetch_schemas, into)
 
     def _check_may_fetch_schemas(self) -> None:
-        """Raise if this client is closed, or if its deserializers belong to another event loop."""
+        """Check that this client's deserializers can fetch schemas from the registry.
+
+        Raise if the client is closed, or if its deserializers belong to another event loop.
+        """
         if self._closed:
             raise closed_error("client")
         self._schema_loop_guard.check()
@@ -541,7 +544,7 @@ class Client(ScheduledMessageMethods):
         return child
 
     def _queues(self) -> list[Queue]:
-        """Return the queues that this client has made and that are still in use."""
+        """Return the `Queue` objects that this client has created and that are not garbage collected."""
         return [child for child in self._children if isinstance(child, Queue)]
 
     async def close(self, timeout_ms: Milliseconds | None = None) -> None:
@@ -568,13 +571,19 @@ class Client(ScheduledMessageMethods):
             return
         await self._close(timeout_ms, timeout_ms)
 
-    async def _close(self, handlers_ms: float | None, producers_ms: float | None) -> None:
-        """Wait up to `handlers_ms` for running queue handlers, and then close everything."""
+    async def _close(
+        self, handler_timeout_ms: float | None, producer_timeout_ms: float | None
+    ) -> None:
+        """Stop the queue workers, and then close everything that this client has created.
+
+        Running queue handlers get up to `handler_timeout_ms` to finish, and each producer gets up to
+        `producer_timeout_ms` to send its remaining records.
+        """
         try:
-            await stop_queue_workers(self._queues(), handlers_ms)
+            await stop_queue_workers(self._queues(), handler_timeout_ms)
         finally:
             async with self._close_lock:
-                await self._close_children(producers_ms)
+                await self._close_children(producer_timeout_ms)
 
     async def _close_children(self, timeout_ms: float | None) -> None:
         self._closed = True

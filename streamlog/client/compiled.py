@@ -46,9 +46,9 @@ class Codec(Protocol):
     def append_record(
         self, batch: object, key: object, value: object, timestamp_ms: object, headers: object, /
     ) -> bool:
-        """Encode a record into a producer's open batch, if it fits in the memory reserved for the batch.
+        """Encode a record into the batch that a producer is filling, if the batch has memory for it.
 
-        Return False, with nothing added, to leave the work to Python.
+        Return False, with nothing added, if the caller must append the record in Python instead.
         """
 
     def append_records(
@@ -62,10 +62,11 @@ class Codec(Protocol):
         now_ms: int,
         /,
     ) -> int:
-        """Encode `records[start:stop]` into a producer's open batches. Return the first index not added.
+        """Encode `records[start:stop]` into the batches that a producer is filling.
 
-        Records without a key go to the `PartitionQueue` in `sticky`. Others go to one of `queues`, by the
-        hash of the key. `now_ms` is the default timestamp in batches that are overdue for sending.
+        Return the index of the first record that was not added. Records without a key go to `sticky`,
+        the `PartitionQueue` currently chosen for such records. Others go to one of `queues`, by the hash
+        of the key. `now_ms` is the default timestamp in batches that are overdue for sending.
         """
 
     # Nodes use these. They mirror `streamlog.model.kafka_records`, and return None to decline.
@@ -79,7 +80,8 @@ class Codec(Protocol):
     def native_to_kafka(self, serialized: bytes, count: int = 0, span: int = 0, /) -> bytes | None:
         """Convert a serialized RecordSet to Kafka's format, or return None to leave that to Python.
 
-        `count` and `span` are from the batch's header, and say whether the batch has gaps in its offsets.
+        `count` is the number of records in the batch, and `span` is the number of offsets that it covers.
+        Both are from the batch's header, and they differ if the batch has gaps in its offsets.
         """
 
     def first_without_key(self, plain: bytes, is_kafka: bool, /) -> int | None:

@@ -524,8 +524,8 @@ def copy_error(error: ClientError, *, indefinite: bool | None = None) -> ClientE
 
 def is_access_error(error: ClientError) -> bool:
     """Return whether the error lasts until credentials, permissions or listeners change."""
-    kinds = (AuthenticationFailed, PermissionDenied, TlsFailed)
-    return isinstance(error, kinds) and not error.retriable
+    access_error_classes = (AuthenticationFailed, PermissionDenied, TlsFailed)
+    return isinstance(error, access_error_classes) and not error.retriable
 
 
 def with_topic_name(error: ClientError, topic: str) -> ClientError:

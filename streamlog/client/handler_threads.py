@@ -1,7 +1,7 @@
-"""Runs the plain handlers of blocking workers in threads.
+"""Runs the application's non-async handlers in threads, for the workers of the blocking client.
 
-The standard library's pool does not fit. It takes no work once the main thread has ended, it keeps
-the program alive for a handler that hangs, and it cannot interrupt one.
+The standard library's thread pool does not fit. It takes no work once the main thread has ended, it
+keeps the program alive for a handler that hangs, and it cannot interrupt one.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ class HandlerCall:
         self._ended = asyncio.Event()
         self._lock = threading.Lock()
         self._thread_id = 0
-        """The thread that is inside the function, or 0."""
+        """The id of the thread that is running the application's function, or 0 if none is."""
         self._result: Any = None
         self._error: BaseException | None = None
         self.was_interrupted = False

@@ -34,12 +34,16 @@ class _LastResortHandler(logging.Handler):
     """
 
     def emit(self, record: logging.LogRecord) -> None:
-        is_alone = LOG.handlers == [self] and not (
+        is_only_handler = LOG.handlers == [self] and not (
             LOG.propagate and LOG.parent is not None and LOG.parent.hasHandlers()
         )
-        output = logging.lastResort
-        if is_alone and output is not None and record.levelno >= output.level:
-            output.handle(logging.makeLogRecord({"msg": self.format(record)}))
+        last_resort_handler = logging.lastResort
+        if (
+            is_only_handler
+            and last_resort_handler is not None
+            and record.levelno >= last_resort_handler.level
+        ):
+            last_resort_handler.handle(logging.makeLogRecord({"msg": self.format(record)}))
 
 
 _HANDLER: Final = _LastResortHandler()

@@ -86,8 +86,8 @@ _ALL_GUARDS: Final[WeakSet[LoopGuard]] = WeakSet()
 
 
 def _unbind_guards_after_fork() -> None:
-    for home in _ALL_GUARDS:
-        home.thread = NOT_BOUND
+    for guard in _ALL_GUARDS:
+        guard.thread = NOT_BOUND
 
 
 os.register_at_fork(after_in_child=_unbind_guards_after_fork)

@@ -1,6 +1,7 @@
-"""The transactions that one `Client` has open, so that its admins can see them.
+"""Tracks the open transactions of one `Client`, so that its `Admin` objects can make them visible.
 
-The cluster learns of a transaction with its first record, and `send` only buffers that record.
+The cluster learns of a transaction with its first record, and `send` only buffers that record. An
+admin therefore has the buffered records sent before it asks the cluster about transactions.
 """
 
 from __future__ import annotations
@@ -9,8 +10,11 @@ import asyncio
 from contextlib import suppress
 from typing import Final, Protocol
 
-SEND_WAIT_S: Final = 5.0
-"""The longest wait for buffered records. An admin must also work while a partition has no leader."""
+BUFFERED_RECORDS_TIMEOUT_S: Final = 5.0
+"""How long an `Admin` call waits for the open transactions' buffered records to be acknowledged.
+
+The wait is limited because an admin must also work while a partition has no leader.
+"""
 
 
 class BufferingProducer(Protocol):
@@ -34,13 +38,14 @@ class OpenTransactions:
         self._producers.pop(owner, None)
 
     async def send_buffered_records(self) -> None:
-        """Send what the transactions have buffered, and wait up to SEND_WAIT_S for the cluster.
+        """Send the buffered records of all open transactions, and wait for their acknowledgements.
 
-        A record that fails raises nothing here, because its transaction's commit reports it.
+        The wait ends after `BUFFERED_RECORDS_TIMEOUT_S`. A record that fails raises nothing here, because its
+        transaction's commit reports it.
         """
         producers = self._producers.values()
         with suppress(TimeoutError):
-            async with asyncio.timeout(SEND_WAIT_S):
+            async with asyncio.timeout(BUFFERED_RECORDS_TIMEOUT_S):
                 await asyncio.gather(
                     *(producer._wait_for_acknowledgements() for producer in producers)  # noqa: SLF001
                 )

@@ -42,20 +42,22 @@ INTERNAL_TOPIC_PREFIX: Final = "__"
 """The prefix of internal topics' names. Patterns never match these topics."""
 
 ReadBound = Literal["earliest", "latest", "now"] | int | datetime | timedelta
-"""A bound of a reading: the start of the log, its current end ("latest" or "now"), an offset, or a
-time by the records' timestamps. A timedelta means this long ago.
+"""Where `Client.read` starts or stops in each partition.
+
+It is "earliest" for the start of the log, "latest" or "now" for its current end, an offset, or a
+time that refers to the records' timestamps. A timedelta means this long ago.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class ReadingProgress:
-    """A snapshot of the progress of a `Reading`.
+    """A snapshot of how far a `Reading`, the result of `Client.read`, has got through its records.
 
     Attributes:
         records: The number of records returned so far.
         offsets: The number of offsets passed so far. It can exceed `records`, because offsets
             may have gaps, as in a compacted topic.
-        offsets_total: The number of offsets in the whole reading, or 0 before it has begun.
+        offsets_total: The number of offsets to read in total, or 0 before the iteration has begun.
     """
 
     records: int
@@ -64,7 +66,7 @@ class ReadingProgress:
 
     @property
     def share(self) -> float:
-        """The fraction of the offsets that have been passed, from 0.0 to 1.0."""
+        """The fraction of all offsets to read that have been read so far, from 0.0 to 1.0."""
         return self.offsets / self.offsets_total if self.offsets_total else 1.0
 
 
@@ -113,10 +115,12 @@ def checked_read_selection(
 ) -> ReadSelection:
     """Validate the arguments of `Client.read`. Raises TypeError or ValueError."""
     names = [topics] if isinstance(topics, str | bytes) else checked_list("topics", topics)
-    numbers = None
+    partition_numbers = None
     if partitions is not None:
-        numbers = tuple(map(checked_partition_number, checked_list("partitions", partitions)))
-    return ReadSelection(tuple(map(topic_name, names)), pattern, numbers, start, end)
+        partition_numbers = tuple(
+            map(checked_partition_number, checked_list("partitions", partitions))
+        )
+    return ReadSelection(tuple(map(topic_name, names)), pattern, partition_numbers, start, end)
 
 
 class Reading:
@@ -153,7 +157,7 @@ class Reading:
 
     @property
     def progress(self) -> ReadingProgress:
-        """The current progress. Any thread may read it."""
+        """How many records and offsets have been read so far. Any thread may access this."""
         scan = self._scan
         if scan is None:
             return ReadingProgress(0, 0, 0)
@@ -266,19 +270,21 @@ class Reading:
         layout = None if should_infer_schema else ArrowLayout(values, keep_invalid)
         async with self._make_consumer() as consumer, self._make_admin() as admin:
             ranges = await self._resolve_ranges(consumer)
-            cache = SchemaCache(admin)
+            schema_cache = SchemaCache(admin)
             if layout is None:
                 inference_scan = self._start_scan(consumer, ranges)
                 if values == "json":
-                    fields = await infer_schema(inference_scan, keep_invalid, threads)
+                    inferred_schema = await infer_schema(inference_scan, keep_invalid, threads)
                 else:
-                    fields = await infer_registered_schema(
-                        inference_scan, cache, keep_invalid, threads
+                    inferred_schema = await infer_registered_schema(
+                        inference_scan, schema_cache, keep_invalid, threads
                     )
-                layout = ArrowLayout(fields, keep_invalid)
+                layout = ArrowLayout(inferred_schema, keep_invalid)
                 consumer.assign([])  # This clears the pauses of the first pass.
             scan = self._start_scan(consumer, ranges)
-            async with aclosing(read_record_batches(scan, layout, cache, threads)) as batches:
+            async with aclosing(
+                read_record_batches(scan, layout, schema_cache, threads)
+            ) as batches:
                 async for batch in batches:
                     self._record_count += len(batch)
                     yield batch
@@ -365,11 +371,11 @@ class Reading:
         split_records_max = checked_int("max_records", split_records_max, 1, OFFSET_MAX)
         async with self._make_consumer() as consumer:
             ranges = await self._resolve_ranges(consumer)
-            ids = await self._topic_and_cluster_ids(
+            topic_and_cluster_ids = await self._topic_and_cluster_ids(
                 consumer, [offset_range.topic_partition.topic for offset_range in ranges]
             )
         undivided_splits = [
-            Split(*topic_partition, start, end, *ids[topic_partition.topic])
+            Split(*topic_partition, start, end, *topic_and_cluster_ids[topic_partition.topic])
             for topic_partition, start, end in ranges
         ]
         return [
@@ -384,9 +390,11 @@ class Reading:
     async def _resolve_ranges(self, consumer: Consumer) -> list[OffsetRange]:
         selection = self._selection
         if not isinstance(selection, ReadSelection):
-            ids = await self._topic_and_cluster_ids(consumer, [split.topic for split in selection])
+            topic_and_cluster_ids = await self._topic_and_cluster_ids(
+                consumer, [split.topic for split in selection]
+            )
             for split in selection:
-                check_same_topic(split, *ids[split.topic])
+                check_same_topic(split, *topic_and_cluster_ids[split.topic])
             return [
                 OffsetRange(TopicPartition(split.topic, split.partition), split.start, split.end)
                 for split in selection
@@ -410,21 +418,24 @@ class Reading:
     ) -> dict[str, tuple[int, str]]:
         """Return the topic id and the cluster id of each topic."""
         metadata = consumer._metadata  # noqa: SLF001  # these are the ids that it fetches by
-        ids = {name: (await metadata.topic(name)).topic_id for name in topics}
-        return {name: (ids[name], metadata.connections.cluster_id) for name in ids}
+        topic_ids_by_name = {name: (await metadata.topic(name)).topic_id for name in topics}
+        return {
+            name: (topic_ids_by_name[name], metadata.connections.cluster_id)
+            for name in topic_ids_by_name
+        }
 
     async def _selected_partitions(
         self, consumer: Consumer, selection: ReadSelection
     ) -> list[TopicPartition]:
         topics = dict.fromkeys(selection.topics)
         if selection.pattern:
-            matches = re.compile(selection.pattern).fullmatch
+            matches_pattern = re.compile(selection.pattern).fullmatch
             async with self._make_admin() as admin:
                 names = [topic.name for topic in await admin.list_topics()]
             topics |= {
                 name: None
                 for name in names
-                if matches(name) and not name.startswith(INTERNAL_TOPIC_PREFIX)
+                if matches_pattern(name) and not name.startswith(INTERNAL_TOPIC_PREFIX)
             }
         partitions: list[TopicPartition] = []
         for topic in topics:
@@ -446,7 +457,7 @@ class Reading:
         beginning_offsets: dict[TopicPartition, int],
         end_offsets: dict[TopicPartition, int],
     ) -> dict[TopicPartition, int]:
-        """Convert the reading's `start` or `end` to an offset in each partition.
+        """Convert the `start` or `end` argument of `Client.read` to an offset in each partition.
 
         The offsets stay between the partitions' `beginning_offsets` and `end_offsets`.
         """

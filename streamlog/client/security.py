@@ -17,8 +17,11 @@ TokenFunction = Callable[[], str | Awaitable[str]]
 
 FILE_SETTINGS: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
 NON_SECRET_SETTINGS: Final = ("tls", "user", "mechanism", *FILE_SETTINGS)
-"""The settings that may come from an environment variable or an option. None is itself a secret."""
-_TOKEN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")
+"""The `Security` settings that may come from an environment variable or a command-line option.
+
+These settings hold no secret themselves, although some name a file that does.
+"""
+_BEARER_TOKEN_PATTERN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")
 _BOOLEAN_WORDS: Final = {
     **dict.fromkeys(("true", "1", "yes", "on"), True),
     **dict.fromkeys(("false", "0", "no", "off"), False),
@@ -79,14 +82,18 @@ class Security:
             raise ValueError("tls is off, but a ca_file or cert_file is given; leave one out")
         if (self.cert_file is None) != (self.key_file is None):
             raise ValueError("cert_file and key_file belong together; give both")
-        names = ("password", "password_file", "token", "token_file")
-        secrets = [name for name in names if getattr(self, name) is not None]
-        if len(secrets) > 1:
-            raise ValueError(f"{' and '.join(secrets)} are given; a client logs in with one")
+        secret_setting_names = ("password", "password_file", "token", "token_file")
+        given_secret_settings = [
+            name for name in secret_setting_names if getattr(self, name) is not None
+        ]
+        if len(given_secret_settings) > 1:
+            raise ValueError(
+                f"{' and '.join(given_secret_settings)} are given; a client logs in with one"
+            )
         if self.user and not (self.password or self.password_file):
             raise ValueError(f"user {self.user!r} needs a password_file; a token needs no user")
         if not self.user and (self.password or self.password_file):
-            raise ValueError(f"{secrets[0]} is given without a user; give user too")
+            raise ValueError(f"{given_secret_settings[0]} is given without a user; give user too")
 
     def _check_each_setting(self) -> None:
         for name in FILE_SETTINGS:
@@ -127,12 +134,21 @@ class Security:
         Raises:
             ValueError: A value is invalid, or the variables contradict each other.
         """
-        names = {key: f"STREAMLOG_{key.upper()}" for key in NON_SECRET_SETTINGS}
-        texts = {key: variables[name] for key, name in names.items() if variables.get(name)}
+        variable_names_by_setting = {
+            setting_name: f"STREAMLOG_{setting_name.upper()}"
+            for setting_name in NON_SECRET_SETTINGS
+        }
+        values_by_setting = {
+            key: variables[name]
+            for key, name in variable_names_by_setting.items()
+            if variables.get(name)
+        }
         try:
-            return cls(**security_arguments(texts))
+            return cls(**security_arguments(values_by_setting))
         except ValueError as error:
-            raise ValueError(f"{error} (from {', '.join(names[key] for key in texts)})") from None
+            raise ValueError(
+                f"{error} (from {', '.join(variable_names_by_setting[key] for key in values_by_setting)})"
+            ) from None
 
 
 def security_arguments(texts: Mapping[str, str]) -> dict[str, Any]:
@@ -140,7 +156,11 @@ def security_arguments(texts: Mapping[str, str]) -> dict[str, Any]:
 
     Other settings are ignored. Raises ValueError.
     """
-    arguments: dict[str, Any] = {key: texts[key] for key in NON_SECRET_SETTINGS if key in texts}
+    arguments: dict[str, Any] = {
+        setting_name: texts[setting_name]
+        for setting_name in NON_SECRET_SETTINGS
+        if setting_name in texts
+    }
     if "tls" in arguments:
         if arguments["tls"].lower() not in _BOOLEAN_WORDS:
             raise ValueError(f"tls is {arguments['tls']!r}; allowed are true and false")
@@ -161,7 +181,7 @@ def checked_token(name: str, value: object) -> str:
     """Validate and strip a token. Raises TypeError or ValueError without revealing it."""
     if not isinstance(value, str):
         raise TypeError(f"{name} is of type {type(value).__name__}; give a str")
-    if not _TOKEN.fullmatch(value.strip()):
+    if not _BEARER_TOKEN_PATTERN.fullmatch(value.strip()):
         raise ValueError(
             f"{name} is not an API key or a JWT: give one word of 1 to {TOKEN_CHARACTERS_MAX:,}"
             " ASCII characters, without 'Bearer'"

@@ -59,7 +59,7 @@ class SharedLoop:
         self._loop: asyncio.AbstractEventLoop | None = None
         self._thread: threading.Thread | None = None
         self._open_clients: dict[LoopCalls, None] = {}
-        """The handles of the open clients."""
+        """The `LoopCalls` of each blocking client that is open. The loop runs while there is any."""
         self._has_exit_handler = False
 
     def acquire(self, calls: LoopCalls) -> asyncio.AbstractEventLoop:
@@ -111,7 +111,9 @@ class SharedLoop:
 
     def close_all_clients(self) -> None:
         """Close all open clients, because the program is exiting."""
-        close_futures = [calls.close_in_background() for calls in list(self._open_clients)]
+        close_futures = [
+            client_handle.close_in_background() for client_handle in list(self._open_clients)
+        ]
         _, unfinished_futures = wait(close_futures, EXIT_TIMEOUT_S)
         with self._lock:
             self._stop_loop_if_unused()
@@ -137,7 +139,10 @@ class LoopCalls:
         self._waiting: dict[Future[Any], None] = {}
         self._close_function: CloseFunction | None = None
         self._background_close_lock = threading.Lock()
-        """A lock that the thread which starts the background close acquires, and never releases."""
+        """A lock that ensures that only one thread starts to close the object in the background.
+
+        That thread acquires it, and never releases it.
+        """
         self._ended: Future[None] = Future()
         self._ended.set_running_or_notify_cancel()  # No waiter can cancel it for the others.
         self._loop = SHARED_LOOP.acquire(self)
@@ -229,54 +234,56 @@ class LoopCalls:
         return self.run(work())
 
     def run_worker(self, work: Coroutine[Any, Any, None], stop: Callable[[], None]) -> None:
-        """Wait for a worker, and shut it down gracefully if the wait is interrupted.
+        """Run a worker's coroutine on the shared event loop, and block until it ends.
 
-        Ctrl-C, SIGTERM, an exception from a signal handler and the end of the program all call
-        `stop` on the loop and wait for the work. Only a second interruption cancels it.
+        Ctrl-C, SIGTERM, an exception from a signal handler and the end of the program all shut the worker
+        down gracefully: they call `stop` on the loop and wait for `work` to end. Only a second interruption
+        cancels it.
         """
         try:
             self.check()
         except BaseException:
             work.close()
             raise
-        woken: Future[None] = Future()
-        self._waiting[woken] = None
-        future = self._schedule_and_forward_exits(
+        wakeup_future: Future[None] = Future()
+        self._waiting[wakeup_future] = None
+        worker_future = self._schedule_and_forward_exits(
             partial(asyncio.run_coroutine_threadsafe, _await_and_return_exception(work), self._loop)
         )
 
         def finish() -> None:
-            if not future.done():
+            if not worker_future.done():
                 # One more turn of the loop lets the work begin before it is stopped.
                 self.call_soon(partial(self._loop.call_soon, stop))
-                _block_until_done(future)
+                _block_until_done(worker_future)
 
         try:
             with exit_on_sigterm():
-                future.add_done_callback(lambda _: woken.cancel())
+                worker_future.add_done_callback(lambda _: wakeup_future.cancel())
                 atexit.register(finish)  # For a worker that runs in a daemon thread.
-                _block_until_done(woken)
+                _block_until_done(wakeup_future)
         finally:
             try:
                 finish()
             finally:
                 atexit.unregister(finish)
-                del self._waiting[woken]
-                future.cancel()
+                del self._waiting[wakeup_future]
+                worker_future.cancel()
         self._raise_pending_exit()
-        if (error := future.result()) is not None:
+        if (error := worker_future.result()) is not None:
             raise error
 
     def _schedule_and_forward_exits(self, schedule: Callable[[], ResultT]) -> ResultT:
-        """Call `schedule` so that a `sys.exit` in a callback of the scheduled work reaches this object.
+        """Call `schedule`, which starts work on the event loop, and return its result.
 
-        `forward_exit` then raises it in the application's thread.
+        If an application's callback calls `sys.exit` during that work, the exception goes to
+        `forward_exit`, which raises it in the application's thread instead of the loop's.
         """
-        token = ON_EXIT.set(self.forward_exit)
+        context_token = ON_EXIT.set(self.forward_exit)
         try:
             return schedule()
         finally:
-            ON_EXIT.reset(token)
+            ON_EXIT.reset(context_token)
 
     def forward_exit(self, error: BaseException) -> None:
         """Raise a callback's SystemExit or KeyboardInterrupt in the application's thread.
@@ -358,14 +365,14 @@ async def _finish_remaining_tasks() -> None:
         await asyncio.gather(*unfinished_tasks, return_exceptions=True)
 
 
-def _register_at_exit(end: Callable[[], None]) -> None:
-    """Run `end` at exit, also in a multiprocessing child, which skips the usual exit handlers."""
-    atexit.register(end)
-    processes = sys.modules.get("multiprocessing.process")
-    if processes is not None and processes.parent_process() is not None:
+def _register_at_exit(exit_handler: Callable[[], None]) -> None:
+    """Run `exit_handler` at exit, also in a multiprocessing child, which skips the usual exit handlers."""
+    atexit.register(exit_handler)
+    process_module = sys.modules.get("multiprocessing.process")
+    if process_module is not None and process_module.parent_process() is not None:
         from multiprocessing.util import Finalize
 
-        Finalize(None, end, exitpriority=0)
+        Finalize(None, exit_handler, exitpriority=0)
 
 
 SHARED_LOOP: Final = SharedLoop()

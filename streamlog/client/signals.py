@@ -1,10 +1,11 @@
 """Turns Ctrl-C and SIGTERM into a graceful shutdown of the workers that run in the main thread.
 
-A signal is only taken over while a worker runs, and only if the application has no handler of its
-own for it. The first signal gives both back, so a second one has its usual, immediate effect.
+This module handles a signal only while a worker runs, and only if the application has no handler of
+its own for it. The first signal restores the previous handlers of both, so a second one has its
+usual, immediate effect.
 
 SIGTERM ends as SystemExit and not by its default action, so that `with` blocks still close their
-clients: a producer may hold records of handlers whose messages are already acknowledged.
+clients. A producer may still buffer records from handlers whose messages are already acknowledged.
 """
 
 from __future__ import annotations
@@ -36,9 +37,9 @@ def _install_handler_if_default(signal_number: int, handler: Handler) -> bool:
     if threading.current_thread() is not threading.main_thread():
         return False
     current_handler = signal.getsignal(signal_number)
-    owner = getattr(getattr(current_handler, "func", None), "__self__", None)
+    handler_owner = getattr(getattr(current_handler, "func", None), "__self__", None)
     is_default = current_handler in (signal.SIG_DFL, signal.default_int_handler)
-    if not (is_default or isinstance(owner, asyncio.Runner)):
+    if not (is_default or isinstance(handler_owner, asyncio.Runner)):
         return False
     _REPLACED_HANDLERS[signal_number] = handler, current_handler
     signal.signal(signal_number, handler)
@@ -64,11 +65,11 @@ def exit_on_sigterm() -> Iterator[None]:
         _restore_handlers()
         raise SystemExit(EXIT_TERMINATED)
 
-    was_taken = _install_handler_if_default(signal.SIGTERM, terminate)
+    was_handler_installed = _install_handler_if_default(signal.SIGTERM, terminate)
     try:
         yield
     finally:
-        if was_taken:
+        if was_handler_installed:
             _restore_handlers()
 
 
@@ -103,7 +104,7 @@ class _WorkerSignalHandler:
             _restore_handlers()
             if self._timer is not None:
                 self._timer.cancel()
-            del _WORKERS_BY_LOOP[self._loop]
+            del _SIGNAL_HANDLERS_BY_LOOP[self._loop]
             self._all_ended.set()
 
     def _on_signal(self, signal_number: int, frame: FrameType | None) -> None:
@@ -132,11 +133,11 @@ def _exit_as_terminated() -> None:
 
     Raising SystemExit in another task would end the event loop before the main task cleans up.
     """
-    main = next(filter(_is_main_task, asyncio.all_tasks()), None)
-    if main is None or main is asyncio.current_task():
+    main_task = next(filter(_is_main_task, asyncio.all_tasks()), None)
+    if main_task is None or main_task is asyncio.current_task():
         raise SystemExit(EXIT_TERMINATED)
-    main.add_done_callback(lambda _: sys.exit(EXIT_TERMINATED))
-    main.cancel()
+    main_task.add_done_callback(lambda _: sys.exit(EXIT_TERMINATED))
+    main_task.cancel()
 
 
 def _is_main_task(task: asyncio.Task[Any]) -> bool:
@@ -150,7 +151,7 @@ def _is_main_task(task: asyncio.Task[Any]) -> bool:
     )
 
 
-_WORKERS_BY_LOOP: Final[dict[asyncio.AbstractEventLoop, _WorkerSignalHandler]] = {}
+_SIGNAL_HANDLERS_BY_LOOP: Final[dict[asyncio.AbstractEventLoop, _WorkerSignalHandler]] = {}
 
 
 @asynccontextmanager
@@ -164,11 +165,11 @@ async def stop_on_signals(stop: Callable[[], None]) -> AsyncIterator[None]:
     if not has_signals or threading.current_thread() is not threading.main_thread():
         yield
         return
-    workers = _WORKERS_BY_LOOP.setdefault(loop, _WorkerSignalHandler(loop))
-    workers.add(stop)
+    signal_handler = _SIGNAL_HANDLERS_BY_LOOP.setdefault(loop, _WorkerSignalHandler(loop))
+    signal_handler.add(stop)
     try:
         yield
     finally:
-        workers.remove(stop)
-    if workers.received_signal is not None:
-        await workers.deliver_delayed_signal()
+        signal_handler.remove(stop)
+    if signal_handler.received_signal is not None:
+        await signal_handler.deliver_delayed_signal()

@@ -46,7 +46,7 @@ from streamlog.client.arrow.values import ArrowLayout, Values
 from streamlog.client.arrow.widening import replace_leaf_types
 
 RECORDS_PER_TASK: Final = 5_000_000
-SAMPLE_OFFSETS: Final = 1_000
+SCHEMA_SAMPLE_OFFSET_COUNT: Final = 1_000
 """A query that starts at "latest" infers its columns from this many last offsets of each partition."""
 LOSSES_SHOWN_MAX: Final = 5
 _OPTIONS: Final = (
@@ -71,7 +71,10 @@ _SECURITY_OPTIONS: Final = {
 _DATA_LOSS_HINT: Final = "the option failOnDataLoss=false continues with the remaining records"
 
 Offset = dict[str, Any]
-"""A stream's position as Spark stores it in checkpoints. Later releases must still read it."""
+"""How far a streaming query has read each partition, as the dict that Spark stores in checkpoints.
+
+Later releases must still be able to read it.
+"""
 
 
 class StreamlogDataSource(DataSource):
@@ -111,7 +114,10 @@ class StreamlogDataSource(DataSource):
     """
 
     _values: Values = "bytes"
-    """The form of the values. Spark pickles the data source after it has called `schema`."""
+    """How record values become columns: "bytes", or the Arrow schema that `schema` has inferred.
+
+    It reaches the readers because Spark pickles the data source after it has called `schema`.
+    """
 
     @classmethod
     def name(cls) -> str:
@@ -203,19 +209,21 @@ class _DataSourceOptions:
         with self._connect() as client:
             splits = self._look_up_splits(client, self._selection.start)
             if self._selection.start == "now":
-                logs = self._look_up_splits(client, "earliest")
+                available_splits = self._look_up_splits(client, "earliest")
                 splits = [
-                    replace(split, start=max(split.start, split.end - SAMPLE_OFFSETS))
-                    for split in logs
+                    replace(split, start=max(split.start, split.end - SCHEMA_SAMPLE_OFFSET_COUNT))
+                    for split in available_splits
                 ]
             split_reading = client.read_splits(splits, below_start="earliest")
-            fields = split_reading.value_schema(keep_invalid=self._keep_invalid)
-        if not fields.names:
+            value_schema = split_reading.value_schema(keep_invalid=self._keep_invalid)
+        if not value_schema.names:
             raise ValueError(
                 "values is schema, but the topics have no value with fields to take the columns"
                 " from; write a record first, or use values=bytes"
             )
-        return pa.schema(replace_leaf_types(pa.struct(fields), _spark_type), fields.metadata)
+        return pa.schema(
+            replace_leaf_types(pa.struct(value_schema), _spark_type), value_schema.metadata
+        )
 
     def columns(self, values: Values) -> pa.Schema:
         return ArrowLayout(values, self._keep_invalid).schema
@@ -291,16 +299,16 @@ class _StreamReader(_SplitReader, DataSourceStreamReader, SupportsTriggerAvailab
         self._splits_available_at_start = self._look_up_splits(self._client, "earliest")
 
     def latestOffset(self, start: Offset, limit: ReadLimit) -> Offset:
-        position = _splits_from_offset(start)
-        logs = self._splits_available_at_start
+        read_splits = _splits_from_offset(start)
+        available_splits = self._splits_available_at_start
         if not start:
-            logs = self._look_up_splits(self._client, self._selection.start)
+            available_splits = self._look_up_splits(self._client, self._selection.start)
             if self._splits_available_at_start is not None:
-                self._splits_available_at_start = logs
-        elif logs is None:
-            logs = self._look_up_splits(self._client, "earliest")
+                self._splits_available_at_start = available_splits
+        elif available_splits is None:
+            available_splits = self._look_up_splits(self._client, "earliest")
         if loss_description := "; ".join(
-            micro_batches.describe_data_loss(position, logs)[:LOSSES_SHOWN_MAX]
+            micro_batches.describe_data_loss(read_splits, available_splits)[:LOSSES_SHOWN_MAX]
         ):
             if self._fail_on_data_loss:
                 raise local_error(
@@ -310,7 +318,10 @@ class _StreamReader(_SplitReader, DataSourceStreamReader, SupportsTriggerAvailab
         offsets_max = limit.max_rows if isinstance(limit, ReadMaxRows) else OFFSET_MAX
         return {
             "splits": list(
-                map(asdict, micro_batches.plan_next_micro_batch(position, logs, offsets_max))
+                map(
+                    asdict,
+                    micro_batches.plan_next_micro_batch(read_splits, available_splits, offsets_max),
+                )
             )
         }
 
@@ -327,16 +338,16 @@ def _splits_from_offset(offset: Offset) -> list[Split]:
     return [Split(**split) for split in offset.get("splits", ())]
 
 
-def _spark_type(kind: pa.DataType) -> pa.DataType:
-    """Return an Arrow type that Spark supports in place of `kind`.
+def _spark_type(arrow_type: pa.DataType) -> pa.DataType:
+    """Return an Arrow type that Spark supports in place of `arrow_type`.
 
     Spark lacks unsigned integers, times of day and nanosecond timestamps.
     """
-    if pa.types.is_timestamp(kind):
-        return pa.int64() if kind.unit == "ns" else pa.timestamp("us", kind.tz)
-    if pa.types.is_time(kind):
+    if pa.types.is_timestamp(arrow_type):
+        return pa.int64() if arrow_type.unit == "ns" else pa.timestamp("us", arrow_type.tz)
+    if pa.types.is_time(arrow_type):
         return pa.string()
-    return {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20)}.get(kind, kind)
+    return {pa.uint32(): pa.int64(), pa.uint64(): pa.decimal128(20)}.get(arrow_type, arrow_type)
 
 
 def _bool_option(options: Mapping[str, str], name: str, default: str) -> bool:

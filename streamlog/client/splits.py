@@ -1,6 +1,6 @@
-"""Splits, which are parts of a reading as plain values that can be sent to other processes.
+"""Splits, which are offset ranges of single partitions that other processes can read in parallel.
 
-A split holds no address and no connection, so its reader needs a client of its own.
+A split is a plain value with no address and no connection, so its reader needs a client of its own.
 """
 
 from __future__ import annotations

@@ -121,13 +121,13 @@ MadeT = TypeVar("MadeT", bound="_Blocking")
 
 
 def _with_constructor_of(
-    aio: Callable[ParamsT, object],
+    asyncio_class: Callable[ParamsT, object],
 ) -> Callable[[Callable[..., None]], Callable[Concatenate[Any, ParamsT], None]]:
     """Return a decorator that gives a blocking class's `__init__` the asyncio class's signature.
 
     `help` and type checkers then show the real arguments.
     """
-    return wraps(aio.__init__)
+    return wraps(asyncio_class.__init__)
 
 
 def _with_parameters_of(
@@ -159,7 +159,9 @@ class _Blocking:
     def __init__(self) -> None:
         self._worker = LoopCalls(self._name_in_errors)
         self._close_lock = threading.RLock()
-        """Serializes `close` with the end of the `with` block, which often coincide for a worker.
+        """A lock that keeps `close` and the end of the `with` block from closing the object concurrently.
+
+        They often coincide for a worker.
         """
 
     def __enter__(self) -> Self:
@@ -264,7 +266,7 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
     def _wrap_in_callback_thread(
         self, callback: Callable[[list[TopicPartition]], None]
     ) -> Callable[[list[TopicPartition]], Awaitable[None]]:
-        def in_thread(partitions: list[TopicPartition]) -> None:
+        def run_callback_in_thread(partitions: list[TopicPartition]) -> None:
             self._callback_thread_id = threading.get_ident()
             try:
                 call_non_async(callback, partitions)
@@ -275,7 +277,7 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
 
         async def call(partitions: list[TopicPartition]) -> None:
             loop = asyncio.get_running_loop()
-            await loop.run_in_executor(self._callback_executor, in_thread, partitions)
+            await loop.run_in_executor(self._callback_executor, run_callback_in_thread, partitions)
 
         return call
 
@@ -306,7 +308,11 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
         self._close_consumer(leave=leave, finished=sys.exc_info()[1] is None)
 
     def _close(self, timeout_ms: float | None) -> None:
-        """Close at the end of a `with` block. A timeout means that an exception ended the block."""
+        """Close the consumer and leave its consumer group, at the end of a `with` block.
+
+        `timeout_ms` is set only if an exception ended the block. The records that were returned last then
+        do not count as processed.
+        """
         self._close_consumer(leave=True, finished=timeout_ms is None)
 
     def _close_consumer(self, *, leave: bool, finished: bool) -> None:
@@ -462,12 +468,12 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
         if type(records) in (list, tuple) and records:
             # Iterating over these runs none of the caller's code, so the event loop may do it.
             return self._worker.run(self._aio.send_many(topic, records))
-        count = 0
+        buffered_count = 0
         iterator = iter(records)
         while chunk := list(islice(iterator, CHUNK_RECORDS)):
-            send_coroutine = self._aio._send_many(topic, chunk, count)  # noqa: SLF001
-            count = self._worker.run(send_coroutine)
-        return count
+            send_coroutine = self._aio._send_many(topic, chunk, buffered_count)  # noqa: SLF001
+            buffered_count = self._worker.run(send_coroutine)
+        return buffered_count
 
     @documented_as(aio_producer.Producer.flush)
     def flush(self) -> None:
@@ -563,11 +569,11 @@ class Transaction(wrappers.TransactionWrappers):
         with self._fail_transaction_on_error():
             if not isinstance(records, Iterable) or isinstance(records, str | BYTES_LIKE):
                 return self._worker.run(self._aio.send_many(topic, records))
-            count = 0
+            buffered_count = 0
             iterator = iter(records)
             while chunk := list(islice(iterator, CHUNK_RECORDS)):
-                count += self._worker.run(self._aio.send_many(topic, chunk))
-            return count
+                buffered_count += self._worker.run(self._aio.send_many(topic, chunk))
+            return buffered_count
 
     @documented_as(aio_transaction.Transaction.commit_offsets)
     def commit_offsets(self, consumer: Consumer, offsets: OffsetsToCommit | None = None) -> None:
@@ -705,11 +711,11 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
             checked_thread_count(handler, concurrency), extend_ms, time_limit, final, run_alone
         )
         with HandlerThreads("streamlog queue") as threads:
-            handle = threaded_handler(
+            async_handler = threaded_handler(
                 threads, handler, queue=self, time_limit_s=options.time_limit_s, on_stuck=on_stuck
             )
-            work = self._aio._run_with_options(handle, options, times_itself=True)  # noqa: SLF001
-            self._worker.run_worker(work, self._aio.stop)
+            run_coroutine = self._aio._run_with_options(async_handler, options, times_itself=True)  # noqa: SLF001
+            self._worker.run_worker(run_coroutine, self._aio.stop)
 
     def stop(self) -> None:
         """Take no more messages, and end `run` when the running handlers have finished.
@@ -938,8 +944,9 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
         self._aio = self._create_asyncio_object(partial(aio_client.Client, *args, **kwargs))
         self._children: WeakSet[_Blocking] = WeakSet()
         self._child_loop_handles: WeakSet[LoopCalls] = WeakSet()
-        """The loop handles of all created objects. One that is garbage-collected still closes
-        itself.
+        """The `LoopCalls` of every object that this client has created.
+
+        With them, the client can wait for a garbage-collected object to finish closing in the background.
         """
         self._close_asyncio_client = partial(_close_client, self._aio, self._child_loop_handles)
         self._worker.register_finalizer(self, self._close_asyncio_client)
@@ -994,17 +1001,19 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
         """
         concurrency = checked_thread_count(handler, concurrency)
         with HandlerThreads("streamlog server") as threads, exit_on_sigterm():
-            handle = threaded_handler(threads, handler)
-            aio = self._aio.serve(topic, handle, queue=queue, concurrency=concurrency)
-            self._worker.run(aio.__aenter__())
+            async_handler = threaded_handler(threads, handler)
+            asyncio_server = self._aio.serve(
+                topic, async_handler, queue=queue, concurrency=concurrency
+            )
+            self._worker.run(asyncio_server.__aenter__())
             try:
-                yield Server(aio, self._worker)
+                yield Server(asyncio_server, self._worker)
             except BaseException as error:
                 if not self._worker.is_closed:
-                    self._worker.run(aio.__aexit__(type(error), error, None))
+                    self._worker.run(asyncio_server.__aexit__(type(error), error, None))
                 raise
             if not self._worker.is_closed:
-                self._worker.run(aio.__aexit__(None, None, None))
+                self._worker.run(asyncio_server.__aexit__(None, None, None))
 
     @documented_as(aio_client.Client.admin)
     def admin(self) -> Admin:
@@ -1062,7 +1071,9 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
             raise errors[0]
 
 
-async def _close_client(aio: aio_client.Client, child_loop_handles: Iterable[LoopCalls]) -> None:
+async def _close_client(
+    asyncio_client: aio_client.Client, child_loop_handles: Iterable[LoopCalls]
+) -> None:
     """Close the objects that a client has created, and then the connections that they use."""
     close_futures = [
         loop_handle.close_in_background()
@@ -1070,18 +1081,20 @@ async def _close_client(aio: aio_client.Client, child_loop_handles: Iterable[Loo
         if not loop_handle.is_closed
     ]
     await asyncio.gather(*map(asyncio.wrap_future, close_futures), return_exceptions=True)
-    await aio.close()
+    await asyncio_client.close()
 
 
-def _unwrap_blocking_object(name: str, client: object) -> tuple[LoopCalls, Any]:
+def _unwrap_blocking_object(argument_name: str, blocking_object: object) -> tuple[LoopCalls, Any]:
     """Return a blocking object's `LoopCalls` and the asyncio object that it wraps.
 
-    Raises TypeError if the argument called `name` is not from `streamlog.client.sync`.
+    Raises TypeError if the argument called `argument_name` is not from `streamlog.client.sync`.
     """
-    calls = getattr(client, "_worker", None)
-    if not isinstance(calls, LoopCalls):
-        raise TypeError(f"{name} is {client!r}; give a {name.title()} from streamlog.client.sync")
-    return calls, client._aio  # type: ignore[attr-defined]  # noqa: SLF001
+    loop_calls = getattr(blocking_object, "_worker", None)
+    if not isinstance(loop_calls, LoopCalls):
+        raise TypeError(
+            f"{argument_name} is {blocking_object!r}; give a {argument_name.title()} from streamlog.client.sync"
+        )
+    return loop_calls, blocking_object._aio  # type: ignore[attr-defined]  # noqa: SLF001
 
 
 class Worker:
@@ -1151,12 +1164,12 @@ class Worker:
     ) -> None:
         concurrency = checked_thread_count(handler, concurrency)
         check_functions(on_error=on_error if callable(on_error) else None)
-        self._calls, aio = _unwrap_blocking_object("consumer", consumer)
+        self._calls, asyncio_consumer = _unwrap_blocking_object("consumer", consumer)
         self._threads: HandlerThreads | None = None
         self._handler = handler
         self._on_error = on_error
         self._aio = aio_worker.Worker(
-            aio,
+            asyncio_consumer,
             self._handle,
             concurrency=concurrency,
             key=key,

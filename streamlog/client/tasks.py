@@ -1,6 +1,7 @@
-"""Background tasks with an owner, which watches them and awaits them when it closes.
+"""Runs the background tasks of a client object, such as a producer, and stops them when it closes.
 
-If a bug ends a task, the owner is notified and fails its callers, so that none waits forever.
+If a bug ends a task, the client object is notified and fails its callers, so that none waits
+forever.
 
 Invariant: no task is running after `close` has returned.
 """
@@ -19,28 +20,28 @@ class Tasks:
 
     def __init__(self, on_defect: OnDefect) -> None:
         self._on_defect = on_defect
-        self._running: dict[asyncio.Task[None], None] = {}
+        self._running_tasks: dict[asyncio.Task[None], None] = {}
         self._closed = False
 
     def start(self, coroutine: Coroutine[None, None, None]) -> None:
         """Run a coroutine in the background. Any exception that escapes it counts as a bug."""
         task = asyncio.get_running_loop().create_task(coroutine)
-        self._running[task] = None
+        self._running_tasks[task] = None
         task.add_done_callback(self._on_task_done)
 
     def cancel(self) -> None:
         """Cancel all tasks without waiting."""
         self._closed = True
-        for task in self._running:
+        for task in self._running_tasks:
             task.cancel()
 
     async def close(self) -> None:
         """Cancel all tasks, and wait until they have ended."""
         self.cancel()
-        await asyncio.gather(*self._running, return_exceptions=True)
+        await asyncio.gather(*self._running_tasks, return_exceptions=True)
 
     def _on_task_done(self, task: asyncio.Task[None]) -> None:
-        self._running.pop(task, None)
+        self._running_tasks.pop(task, None)
         if task.cancelled():
             # Only `cancel` may cancel a task. If a transport raised CancelledError for a cancelled
             # call, the task would otherwise end without a trace.

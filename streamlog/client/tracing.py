@@ -32,7 +32,7 @@ from streamlog.model.record_set import HEADERS_MAX
 
 HEADERS_WITH_CONTEXT_MAX: Final = HEADERS_MAX - 8
 """The most headers of a record including its trace context, which leaves room for dead-letter headers."""
-_PARTITION: Final = "messaging.destination.partition.id"
+_PARTITION_ATTRIBUTE: Final = "messaging.destination.partition.id"
 _OFFSET: Final = "messaging.streamlog.offset"
 _TRACEPARENT_ALIASES: Final = ("googclient_traceparent", "diagnostic-id")
 """The names of `traceparent` in the clients of Google Pub/Sub and of Azure."""
@@ -40,7 +40,10 @@ _TRACEPARENT: Final = re.compile("[0-9a-f]{2}-[0-9a-f]{32}-")
 
 
 class _TracedHeaders(list[tuple[str, bytes | None]]):
-    """A list of record headers whose type shows that tracing has already processed them."""
+    """A list of record headers that needs no further tracing.
+
+    The subclass only serves as a marker, so that a record does not get a second span.
+    """
 
 
 class Tracing:
@@ -115,15 +118,18 @@ class Tracing:
         With `nested`, a span that is already active becomes the parent, and the record's trace is only
         linked. Workers do not set it, because a span around a worker would collect all of its records.
         """
-        attributes: dict[str, Any] = {_PARTITION: str(record.partition), _OFFSET: record.offset}
+        attributes: dict[str, Any] = {
+            _PARTITION_ATTRIBUTE: str(record.partition),
+            _OFFSET: record.offset,
+        }
         if isinstance(record, Message):
             attributes["messaging.destination.subscription.name"] = record.queue.name
             attributes["messaging.message.id"] = record.id
             attributes["messaging.streamlog.delivery_count"] = record.deliveries
         elif group:
             attributes["messaging.consumer.group.name"] = group
-        parent = origin = _extract_context(record.headers)
-        links = _span_links_to(origin)
+        parent = record_context = _extract_context(record.headers)
+        links = _span_links_to(record_context)
         active_span_links = _span_links_to(context.get_current())
         if nested and active_span_links:
             # The block sees the baggage of both the caller and the record.
@@ -140,14 +146,14 @@ class Tracing:
             context=parent,
             links=links,
         )
-        token = context.attach(trace.set_span_in_context(span, parent))
+        context_token = context.attach(trace.set_span_in_context(span, parent))
         try:
             yield
         except BaseException as error:
             _mark_span_failed(span, error)
             raise
         finally:
-            context.detach(token)
+            context.detach(context_token)
             span.end()
 
     async def run_handler_in_span(
@@ -170,11 +176,16 @@ class Tracing:
         _mark_span_failed(trace.get_current_span(), error)
 
     def _start_span(
-        self, operation: str, type_: str, topic: str, attributes: dict[str, Any], **options: Any
+        self,
+        operation: str,
+        operation_type: str,
+        topic: str,
+        attributes: dict[str, Any],
+        **options: Any,
     ) -> Span:
         attributes |= self._common_attributes
         attributes["messaging.operation.name"] = operation
-        attributes["messaging.operation.type"] = type_
+        attributes["messaging.operation.type"] = operation_type
         attributes["messaging.destination.name"] = str(topic)
         return self._tracer.start_span(f"{operation} {topic}", attributes=attributes, **options)
 
@@ -190,7 +201,7 @@ class TracedSend:
         self._span_header_names = set(map(str.lower, carrier)) - {"baggage", "tracestate"}
         """The names of the headers that identify a span."""
         self.headers = self._with_trace_context(headers)
-        """The call's own headers, with the context."""
+        """The headers that the caller passed to the send call, with the span's trace context added."""
 
     def _with_trace_context(self, headers: Headers | None) -> Headers:
         """Return a record's headers with this span's trace context added.
@@ -231,7 +242,9 @@ class TracedSend:
 
     def stored(self, place: RecordMetadata) -> RecordMetadata:
         """Set the partition and the offset of the first record on the span, and return `place`."""
-        self._span.set_attributes({_PARTITION: str(place.partition), _OFFSET: place.offset})
+        self._span.set_attributes(
+            {_PARTITION_ATTRIBUTE: str(place.partition), _OFFSET: place.offset}
+        )
         return place
 
 
@@ -262,17 +275,19 @@ class _CaseInsensitiveGetter(Getter[dict[str, str]]):
 
 
 def _extract_context(
-    headers: Iterable[Any], base: context.Context | None = None
+    headers: Iterable[Any], base_context: context.Context | None = None
 ) -> context.Context:
-    base = context.Context() if base is None else base
+    base_context = context.Context() if base_context is None else base_context
     with suppress(Exception):  # Another producer's header must never stop a consumer.
-        return propagate.extract(_headers_to_text_dict(headers), base, _CaseInsensitiveGetter())
-    return base
+        return propagate.extract(
+            _headers_to_text_dict(headers), base_context, _CaseInsensitiveGetter()
+        )
+    return base_context
 
 
-def _span_links_to(origin: context.Context) -> list[Link]:
-    span = trace.get_current_span(origin).get_span_context()
-    return [Link(span)] if span.is_valid else []
+def _span_links_to(trace_context: context.Context) -> list[Link]:
+    span_context = trace.get_current_span(trace_context).get_span_context()
+    return [Link(span_context)] if span_context.is_valid else []
 
 
 def _mark_span_failed(span: Span, error: BaseException) -> None:

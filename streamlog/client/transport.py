@@ -75,7 +75,7 @@ class TransportChannel(Protocol):
         ...
 
     async def close(self) -> None:
-        """End all calls."""
+        """Close the connection, which ends all calls in progress on it."""
         ...
 
 

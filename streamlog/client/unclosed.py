@@ -1,7 +1,8 @@
-"""Lets a client that was never closed report what it has lost when the program exits.
+"""Makes a client object that was never closed report its lost work when the program exits.
 
-Such a client reports in `__del__`. That is not enough, because a pending gRPC call can keep the
-client alive beyond the end of the program.
+An example of lost work is records that a producer has not sent. Such a client reports in
+`__del__`. That is not enough, because a pending gRPC call can keep the client alive beyond the end
+of the program.
 """
 
 from __future__ import annotations
@@ -26,9 +27,11 @@ def report_at_exit(client: _Client, loop: AbstractEventLoop) -> None:
     weakref.finalize(client, _report_if_alive, weakref.ref(client), weakref.ref(loop))
 
 
-def _report_if_alive(client: weakref.ref[_Client], loop: weakref.ref[AbstractEventLoop]) -> None:
-    unclosed_client = client()
-    event_loop = loop()
+def _report_if_alive(
+    client_ref: weakref.ref[_Client], loop_ref: weakref.ref[AbstractEventLoop]
+) -> None:
+    unclosed_client = client_ref()
+    event_loop = loop_ref()
     # A loop that still runs belongs to the blocking client, whose exit handler closes its objects.
     if unclosed_client is not None and event_loop is not None and not event_loop.is_running():
         unclosed_client.__del__()

@@ -48,12 +48,12 @@ async def await_metadata(
     ]
 
 
-async def serve_await_metadata(view: ClusterView, _: IncomingCall, data: bytes) -> bytes:
+async def serve_await_metadata(view: ClusterView, _: IncomingCall, request_bytes: bytes) -> bytes:
     """Handle another node's AwaitMetadata call: respond once this node has applied the requested offset.
 
     The caller sets the timeout.
     """
     await view.wait_until_applied(
-        Position(decode_request(pb.AwaitMetadataRequest, data).metadata_offset)
+        Position(decode_request(pb.AwaitMetadataRequest, request_bytes).metadata_offset)
     )
     return pb.AwaitMetadataResponse().SerializeToString()

@@ -106,13 +106,13 @@ def to_call_failed(error: StreamlogError) -> CallFailed:
     )
 
 
-def decode_request(message: type[MessageT], request: bytes) -> MessageT:
+def decode_request(message_type: type[MessageT], request: bytes) -> MessageT:
     """Parse the request of a call. Raises CallFailed if it is malformed."""
     try:
-        return message.FromString(request)
+        return message_type.FromString(request)
     except DecodeError as error:
-        refusal = f"the request is not a valid {message.DESCRIPTOR.name}"
-        raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, refusal)) from error
+        error_message = f"the request is not a valid {message_type.DESCRIPTOR.name}"
+        raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, error_message)) from error
 
 
 def not_leader_error(

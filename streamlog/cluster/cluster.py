@@ -46,10 +46,10 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.settings.live import LiveSettings
 from streamlog.storage.damage import DamageReports
 
-RENEW_INTERVAL_MS: Final = 2_000
+REPLICA_REPLACEMENT_INTERVAL_MS: Final = 2_000
 """The interval between requests to replace this node's lost replicas."""
 CHECK_INTERVAL_MS: Final = 2_000
-"""The interval between rounds of `ClusterDiscovery.check_may_keep_running`."""
+"""The interval between checks whether this node was removed, or formed a separate cluster by mistake."""
 
 _log = logging.getLogger(__name__)
 
@@ -151,9 +151,13 @@ class Cluster:
             self._registrar.build_command,
             problems,
         )
-        members = CommittedMembersFetcher(view, group_host, self._peer_channels)
+        members_fetcher = CommittedMembersFetcher(view, group_host, self._peer_channels)
         self._replicas = LocalReplicas(
-            identity, group_host, self._local_state, members.fetch, lambda: self.is_registered
+            identity,
+            group_host,
+            self._local_state,
+            members_fetcher.fetch,
+            lambda: self.is_registered,
         )
         self.scrubber = Scrubber(
             group_host, clock, random, damage, lambda: settings.current.scrub_bytes_per_second
@@ -192,8 +196,8 @@ class Cluster:
         if self.runtime is None or not self.caught_up.is_set():
             return False
         group = self.runtime.group
-        is_led = group.leader in self._group_host.live_nodes() and not group.is_installing
-        return is_led and self.view.metadata_offset >= group.commit_end
+        has_live_leader = group.leader in self._group_host.live_nodes() and not group.is_installing
+        return has_live_leader and self.view.metadata_offset >= group.commit_end
 
     def services(self) -> Sequence[Service]:
         """Return the RPC services that other nodes call. They must be listening before `start`."""
@@ -318,7 +322,7 @@ class Cluster:
         )
         self._executor.attach_runtime(runtime)
         leadership = self.leadership
-        for work in (
+        for coroutine in (
             self._replicas.run(),
             run_periodically(
                 leadership.elect_preferred_leaders, lambda: settings.current.leader_return_ms
@@ -331,7 +335,7 @@ class Cluster:
             run_periodically(balancer.run_round, lambda: DRAIN_ROUND_MS),
             run_periodically(
                 partial(self._replicas.request_replacements, self._forwarder),
-                lambda: RENEW_INTERVAL_MS,
+                lambda: REPLICA_REPLACEMENT_INTERVAL_MS,
             ),
             run_periodically(
                 partial(self._discovery.check_may_keep_running, self.caught_up),
@@ -344,10 +348,10 @@ class Cluster:
                 first_within_ms=FIRST_ROUND_WITHIN_MS,
             ),
         ):
-            self._start_task(work)
+            self._start_task(coroutine)
 
-    def _start_task(self, work: Coroutine[Any, Any, None]) -> None:
-        task = asyncio.get_running_loop().create_task(work)
+    def _start_task(self, coroutine: Coroutine[Any, Any, None]) -> None:
+        task = asyncio.get_running_loop().create_task(coroutine)
         task.add_done_callback(self._on_task_done)
         self._tasks.append(task)
 

@@ -76,7 +76,7 @@ class CommittedMembersFetcher:
         }
 
 
-async def serve_list_members(host: GroupHost, _: IncomingCall, request_bytes: bytes) -> bytes:
+async def serve_list_members(group_host: GroupHost, _: IncomingCall, request_bytes: bytes) -> bytes:
     """Handle another node's ListMembers call. Raises CallFailed.
 
     The response has the committed members of each requested Raft group that this node leads.
@@ -85,7 +85,7 @@ async def serve_list_members(host: GroupHost, _: IncomingCall, request_bytes: by
     for group_id in decode_request(pb.ListMembersRequest, request_bytes).group_ids[
         :GROUPS_PER_CALL_MAX
     ]:
-        group = host.groups.get(GroupId(group_id))
+        group = group_host.groups.get(GroupId(group_id))
         if group is not None and group.is_established_leader and group.membership_committed:
             replica_ids = [replica.replica_id for replica in group.membership.replicas()]
             response.groups.add(group_id=group_id, replica_ids=replica_ids)

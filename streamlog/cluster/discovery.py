@@ -47,11 +47,14 @@ from streamlog.model.settings.node import NodeConfig
 DESCRIBE_TIMEOUT_MS: Final = 1_000
 POLL_PAUSE_MS: Final = 100
 LOG_EVERY_ROUNDS: Final = 100
-"""The number of unsuccessful rounds after which the node logs what it is waiting for."""
-DUPLICATE_WAIT_ELECTIONS: Final = 3
-"""The number of election timeouts for which a dead process may still appear alive."""
+"""The number of failed attempts to find a cluster between two log messages about the wait."""
+DUPLICATE_WAIT_ELECTION_TIMEOUTS: Final = 3
+"""How many election timeouts a starting node waits for other nodes to see its old process as dead."""
 DUPLICATE_WAIT_MS_MIN: Final = 5_000
-"""The shortest wait for a dead process to disappear. The nodes that answer may be busy or far away."""
+"""The minimum time for which a starting node waits for other nodes to see its old process as dead.
+
+The nodes that answer may be busy or far away.
+"""
 CLAIM_WAIT_MS: Final = 500
 """How long a node waits for a membership claim before it bootstraps alone.
 
@@ -59,7 +62,7 @@ This is more than twice the longest pause between two calls from a member
 (TransportSettings.founder_backoff_max_ms), and short enough for the start of a fresh node.
 """
 CLAIMS_MAX: Final = 100
-"""The number of distinct claims that are accepted per start. Further ones are ignored."""
+"""The number of distinct membership claims that a node accepts per start. It ignores further ones."""
 
 _log = logging.getLogger(__name__)
 
@@ -124,22 +127,22 @@ class ClusterDiscovery:
         addresses = [
             controller[1] for controller in config.controllers if controller != own_id_and_address
         ]
-        patience_ms = max(
-            DUPLICATE_WAIT_MS_MIN, DUPLICATE_WAIT_ELECTIONS * config.election_timeout_ms
+        max_wait_ms = max(
+            DUPLICATE_WAIT_MS_MIN, DUPLICATE_WAIT_ELECTION_TIMEOUTS * config.election_timeout_ms
         )
-        for _ in range(math.ceil(patience_ms / POLL_PAUSE_MS)):
+        for _ in range(math.ceil(max_wait_ms / POLL_PAUSE_MS)):
             all_answers = await self._describe_nodes(addresses)
             answers = [
                 answer
                 for answer in all_answers
                 if rules.may_describe_this_node(self._identity, answer)
             ]
-            refusal = rules.duplicate_identity_error(self._identity, self._boot_id, answers)
-            if refusal is None:
+            duplicate_error = rules.duplicate_identity_error(self._identity, self._boot_id, answers)
+            if duplicate_error is None:
                 return max((answer.heard_lsn for answer in answers), default=0)
             await asyncio.sleep(POLL_PAUSE_MS / 1_000)
-        assert refusal is not None
-        raise refusal
+        assert duplicate_error is not None
+        raise duplicate_error
 
     async def find_cluster(self) -> BootstrapRecord:
         """Return the bootstrap record (id and initial members) of this node's cluster, without a timeout.
@@ -160,19 +163,20 @@ class ClusterDiscovery:
         round_count = 0
         while True:
             answers = await self._describe_controllers()
-            record = rules.agreed_bootstrap_record(answers)
+            bootstrap_record = rules.agreed_bootstrap_record(answers)
             for answer in answers:  # With TLS, a removed id could not even try to register.
                 rules.check_not_removed(self._identity.node_id, answer)
-            if record is None and rules.may_bootstrap(self._config, answers):
-                record = await self._bootstrap(answers)
-            if record is not None:
-                own_replica = rules.find_own_bootstrap_replica(record, self._identity)
+            if bootstrap_record is None and rules.may_bootstrap(self._config, answers):
+                bootstrap_record = await self._bootstrap(answers)
+            if bootstrap_record is not None:
+                own_replica = rules.find_own_bootstrap_replica(bootstrap_record, self._identity)
                 if own_replica is not None:
                     await self._local_state.save(
-                        bootstrap_record=record, metadata_replica_id=own_replica.replica_id
+                        bootstrap_record=bootstrap_record,
+                        metadata_replica_id=own_replica.replica_id,
                     )
                 self.is_waiting_for_cluster = False
-                return record
+                return bootstrap_record
             self.is_waiting_for_cluster = True
             round_count += 1
             if round_count % LOG_EVERY_ROUNDS == 0:
@@ -209,19 +213,19 @@ class ClusterDiscovery:
             cluster_id = self._view.cluster_id
             if claim.cluster_id == cluster_id:
                 continue  # received while the directory was blank
-            refusal = rules.membership_claim_error(claim, self._identity.node_id, cluster_id)
+            claim_error = rules.membership_claim_error(claim, self._identity.node_id, cluster_id)
             _log.error(
                 "claimed_by_another_cluster",
                 extra={
                     "cluster_id": f"{cluster_id:032x}",
                     "other_cluster_id": f"{claim.cluster_id:032x}",
                     "peer": claim.node_id,
-                    "note": str(refusal),
+                    "note": str(claim_error),
                 },
             )
             await caught_up.wait()
             if not self._view.other_nodes():
-                raise refusal
+                raise claim_error
 
     async def check_may_keep_running(self, caught_up: asyncio.Event) -> None:
         """Ask other nodes whether this node was removed, or has formed a separate cluster by mistake.
@@ -279,17 +283,19 @@ class ClusterDiscovery:
     async def _describe_node(self, address: str) -> DescribeNodeAnswer | None:
         request = pb.DescribeNodeRequest(node_id=self._identity.node_id).SerializeToString()
         try:
-            data = await self._channels.call(address, "DescribeNode", request, DESCRIBE_TIMEOUT_MS)
-            answer = pb.DescribeNodeResponse.FromString(data)
+            response_bytes = await self._channels.call(
+                address, "DescribeNode", request, DESCRIBE_TIMEOUT_MS
+            )
+            answer = pb.DescribeNodeResponse.FromString(response_bytes)
         except (CallFailed, StreamlogError, DecodeError):
             return None
-        has_record = answer.HasField("bootstrap_record")
+        has_bootstrap_record = answer.HasField("bootstrap_record")
         return DescribeNodeAnswer(
             address,
             NodeId(answer.node_id),
             DirectoryId(join_128_bits(answer.directory_id_high, answer.directory_id_low)),
             answer.boot_id,
-            bootstrap_record_from_proto(answer.bootstrap_record) if has_record else None,
+            bootstrap_record_from_proto(answer.bootstrap_record) if has_bootstrap_record else None,
             answer.controllers,
             answer.heard_boot_id,
             answer.heard_lsn,
@@ -319,9 +325,9 @@ class ClusterDiscovery:
             heard_lsn=self._group_host.journal_position_of(caller_id).lsn,
             host=self._config.host_name,
         )
-        record = self._local_state.state.bootstrap_record
-        if record is not None:
-            response.bootstrap_record.CopyFrom(bootstrap_record_to_proto(record))
+        bootstrap_record = self._local_state.state.bootstrap_record
+        if bootstrap_record is not None:
+            response.bootstrap_record.CopyFrom(bootstrap_record_to_proto(bootstrap_record))
         return response.SerializeToString()
 
     def _warn_of_stale_controllers(self, remembered_controllers: Sequence[NodeId]) -> None:

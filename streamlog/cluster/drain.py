@@ -30,10 +30,13 @@ from streamlog.model.settings.live import LiveSettings
 
 ROUND_MS: Final = 500
 BALANCE_EVERY_ROUNDS: Final = 20
-"""The number of rounds between two checks of the balance."""
+"""The number of the balancer's rounds between two checks whether leaders and replicas are balanced.
+
+A round runs every `ROUND_MS`.
+"""
 MOVING_PARTITIONS_MAX: Final = 32
 BALANCE_MOVES_MAX: Final = 16
-"""The maximum number of replicas, or of preferred leaders, that one check moves."""
+"""The maximum number of replicas, or of preferred leaders, that are moved in one balancing step."""
 EXECUTE_TIMEOUT_MS: Final = 5_000
 
 _log = logging.getLogger(__name__)
@@ -61,7 +64,10 @@ class ClusterBalancer:
         self._executor = executor
         self._round_count = 0
         self._topics_when_last_balanced: Mapping[int, Topic] | None = None
-        """The `topics` mapping in which the last check found no preferred leader to change."""
+        """The metadata's `topics` mapping at the time when the preferred leaders were last found balanced.
+
+        The search for leader moves is skipped while the metadata still has this same mapping.
+        """
 
     async def run_round(self) -> None:
         """Plan the next partition moves for draining or balancing, and submit them to the metadata.
@@ -102,8 +108,10 @@ class ClusterBalancer:
 
     def _plan_leader_moves(self, state: MetadataState) -> list[PlannedMove]:
         """Plan changes of preferred leaders, unless a node is draining or in maintenance."""
-        in_service = all(node.condition is NodeCondition.ACTIVE for node in state.nodes.values())
-        if not in_service or self._topics_when_last_balanced is state.topics:
+        are_all_nodes_active = all(
+            node.condition is NodeCondition.ACTIVE for node in state.nodes.values()
+        )
+        if not are_all_nodes_active or self._topics_when_last_balanced is state.topics:
             return []
         moves = MovePlanner(state).plan_leader_balance(BALANCE_MOVES_MAX)
         self._topics_when_last_balanced = None if moves else state.topics
@@ -136,13 +144,13 @@ class ClusterBalancer:
         return list(moves.values())
 
     async def _submit_reassignment(self, command: ReassignPartitions) -> None:
-        count = len(command.assignments)
+        move_count = len(command.assignments)
         try:
             await self._executor.execute(command, EXECUTE_TIMEOUT_MS)
         except StreamlogError as error:
-            _log.info("moves_postponed", extra={"moves": count, "reason": str(error)})
+            _log.info("moves_postponed", extra={"moves": move_count, "reason": str(error)})
         else:
             if command.order_only:
-                _log.info("preferred_leaders_evened", extra={"moves": count})
+                _log.info("preferred_leaders_evened", extra={"moves": move_count})
             else:
-                _log.info("moves_begun", extra={"moves": count})
+                _log.info("moves_begun", extra={"moves": move_count})

@@ -1,4 +1,7 @@
-"""Executes local and forwarded commands while this node leads the metadata."""
+"""Executes metadata commands, such as creating a topic, while this node is the metadata leader.
+
+The commands come from this node, or are forwarded by other nodes.
+"""
 
 from __future__ import annotations
 
@@ -196,14 +199,14 @@ class CommandExecutor:
             leader_id, address, f"node {self._identity.node_id} is not the metadata leader"
         )
 
-    async def serve_execute(self, _: IncomingCall, data: bytes) -> bytes:
+    async def serve_execute(self, _: IncomingCall, request_bytes: bytes) -> bytes:
         """Execute a metadata command that another node has forwarded here. Raises CallFailed."""
-        request = decode_request(pb.ExecuteRequest, data)
+        request = decode_request(pb.ExecuteRequest, request_bytes)
         try:
             if not self.is_leader:
                 raise self._not_leader_error()  # Only the leader checks the caller's cluster.
-            caller = join_128_bits(request.cluster_id_high, request.cluster_id_low)
-            check_caller_cluster(caller, self._view.cluster_id)
+            caller_cluster_id = join_128_bits(request.cluster_id_high, request.cluster_id_low)
+            check_caller_cluster(caller_cluster_id, self._view.cluster_id)
             command = command_from_proto(request.command)
             if command is None:
                 raise StreamlogError(
@@ -236,9 +239,9 @@ def encode_command_result(result: CommandResult) -> bytes:
     return response.SerializeToString()
 
 
-def decode_command_result(data: bytes) -> CommandResult:
+def decode_command_result(response_bytes: bytes) -> CommandResult:
     """Parse an ExecuteResponse. Raises DecodeError."""
-    message = pb.ExecuteResponse.FromString(data)
+    message = pb.ExecuteResponse.FromString(response_bytes)
     bootstrap_record = bootstrap_record_from_proto(message.bootstrap_record)
     return CommandResult(
         Position(message.metadata_offset),

@@ -79,9 +79,9 @@ class CommandForwarder:
         backoff_ms = BACKOFF_MIN_MS
         is_outcome_unknown = False
         last_error_message = "no controller is known"
-        while (left_ms := deadline_ms - self._clock.monotonic_ms()) > 0:
+        while (remaining_ms := deadline_ms - self._clock.monotonic_ms()) > 0:
             try:
-                return await self._execute_once(command, min(left_ms, ATTEMPT_TIMEOUT_MS))
+                return await self._execute_once(command, min(remaining_ms, ATTEMPT_TIMEOUT_MS))
             except StreamlogError as error:
                 last_error_message = error.message
                 if error.reason in _OUTCOME_UNKNOWN_REASONS:
@@ -96,7 +96,7 @@ class CommandForwarder:
             # Jitter the backoff, so that nodes that lost the same leader do not retry together.
             pause_ms = backoff_ms * (0.5 + self._random.random() / 2)
             backoff_ms = min(2 * backoff_ms, BACKOFF_MAX_MS)
-            await asyncio.sleep(min(pause_ms, max(left_ms, 0)) / 1_000)
+            await asyncio.sleep(min(pause_ms, max(remaining_ms, 0)) / 1_000)
         reason = (
             Reason.METADATA_OUTCOME_UNKNOWN if is_outcome_unknown else Reason.METADATA_UNAVAILABLE
         )
@@ -138,8 +138,8 @@ class CommandForwarder:
         That can happen after it lost its disk. Such a CLUSTER_MISMATCH says nothing about this node's
         cluster, so the command is retried.
         """
-        mismatch = error.reason is Reason.CLUSTER_MISMATCH
-        return mismatch and len(controllers_in_local_log(self._group_host)) > 1
+        is_cluster_mismatch = error.reason is Reason.CLUSTER_MISMATCH
+        return is_cluster_mismatch and len(controllers_in_local_log(self._group_host)) > 1
 
     def _guess_leader_address(self) -> str | None:
         """Return the address at which to try the metadata leader next, or None.

@@ -36,7 +36,7 @@ from streamlog.model.errors import StreamlogError
 ROUND_MS: Final = 200
 CONCURRENT_COPIES_MAX: Final = 4
 CONCURRENT_STEPS_MAX: Final = 16
-SETTLE_TIMEOUT_MS: Final = 5_000
+MOVE_COMPLETION_TIMEOUT_MS: Final = 5_000
 
 _log = logging.getLogger(__name__)
 
@@ -67,7 +67,7 @@ def desired_metadata_members(state: MetadataState) -> Membership:
 
 
 async def change_metadata_members(
-    view: ClusterView, group: ReplicatedGroup, host: GroupHost
+    view: ClusterView, group: ReplicatedGroup, group_host: GroupHost
 ) -> None:
     """Move the metadata's Raft group towards its desired members while this node leads it.
 
@@ -75,14 +75,16 @@ async def change_metadata_members(
     """
     recent_log_ends = RecentLogEnds()
     while True:
-        target = None if view.state is None else desired_metadata_members(view.state)
-        is_target_reached = group.membership == target and group.membership_committed
-        if target is None or is_target_reached or not group.is_established_leader:
+        desired_membership = None if view.state is None else desired_metadata_members(view.state)
+        is_target_reached = group.membership == desired_membership and group.membership_committed
+        if desired_membership is None or is_target_reached or not group.is_established_leader:
             recent_log_ends = RecentLogEnds()
             await view.wait_for_change()  # also when a new leader has committed its first entry
             continue
         try:
-            await take_membership_step(group, target, host.live_nodes(), recent_log_ends)
+            await take_membership_step(
+                group, desired_membership, group_host.live_nodes(), recent_log_ends
+            )
         except ReplicationError as error:
             _log.info("metadata_members_postponed", extra={"reason": str(error)})
         await asyncio.sleep(ROUND_MS / 1_000)
@@ -123,17 +125,19 @@ class PartitionMover:
             for partition, _ in led_partitions
         }
         copy_count = 0
-        steps = []
+        move_steps = []
         for partition, group in led_partitions:
-            may_begin = False
+            may_start_copy = False
             if _needs_log_copy(partition, group) and _are_replicas_alive(partition, live_node_ids):
                 copy_count += 1
-                may_begin = copy_count <= CONCURRENT_COPIES_MAX
-            steps.append(
-                partial(self._advance_move, partition, group, live_node_ids, may_begin=may_begin)
+                may_start_copy = copy_count <= CONCURRENT_COPIES_MAX
+            move_steps.append(
+                partial(
+                    self._advance_move, partition, group, live_node_ids, may_begin=may_start_copy
+                )
             )
         settled_groups = [
-            group for group in await gather_bounded(steps, CONCURRENT_STEPS_MAX) if group
+            group for group in await gather_bounded(move_steps, CONCURRENT_STEPS_MAX) if group
         ]
         if settled_groups:
             await self._report_completed_moves(settled_groups)
@@ -150,26 +154,30 @@ class PartitionMover:
 
         Return a completion report for the metadata leader if the move is finished, or else None.
         """
-        target = partition.membership()
+        desired_membership = partition.membership()
         try:
             recent_log_ends = self._recent_log_ends[partition.group_id]
             if not await take_membership_step(
-                group, target, live_node_ids, recent_log_ends, may_begin=may_begin
+                group, desired_membership, live_node_ids, recent_log_ends, may_begin=may_begin
             ):
                 return None
         except ReplicationError as error:
             _log.info("move_postponed", extra={"group": partition.group_id, "reason": str(error)})
             return None
-        replica_ids = tuple(voter.replica_id for voter in target.voters)
-        return SettledGroup(partition.topic_id, partition.number, target.version, replica_ids)
+        replica_ids = tuple(voter.replica_id for voter in desired_membership.voters)
+        return SettledGroup(
+            partition.topic_id, partition.number, desired_membership.version, replica_ids
+        )
 
-    async def _report_completed_moves(self, groups: Sequence[SettledGroup]) -> None:
+    async def _report_completed_moves(self, settled_groups: Sequence[SettledGroup]) -> None:
         try:
-            await self._forwarder.execute(SettlePartitions(tuple(groups)), SETTLE_TIMEOUT_MS)
+            await self._forwarder.execute(
+                SettlePartitions(tuple(settled_groups)), MOVE_COMPLETION_TIMEOUT_MS
+            )
         except StreamlogError as error:
             _log.info("moves_not_settled_yet", extra={"reason": str(error)})
         else:
-            _log.info("moves_settled", extra={"groups": len(groups)})
+            _log.info("moves_settled", extra={"groups": len(settled_groups)})
 
 
 def _needs_log_copy(partition: Partition, group: ReplicatedGroup) -> bool:

@@ -31,8 +31,11 @@ from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
 
 OUT_OF_SERVICE_CHECK_MS: Final = 500
-ROUTINE_TRANSFERS_MAX: Final = 8
-"""The limit on concurrent transfers that are not urgent. Each briefly pauses a partition."""
+NON_URGENT_TRANSFERS_MAX: Final = 8
+"""The limit on concurrent leadership transfers, except during a shutdown.
+
+Each transfer briefly pauses a partition.
+"""
 SHUTDOWN_TRANSFERS_MAX: Final = 64
 
 _log = logging.getLogger(__name__)
@@ -46,7 +49,7 @@ class LeadershipHandover:
         self._view = view
         self._group_host = host
         self._groups_ready_last_round: dict[GroupId, None] = {}
-        """Groups whose preferred leader was ready in the last round."""
+        """The Raft groups whose preferred leader was alive and caught up at the previous periodic check."""
 
     async def elect_preferred_leaders(self) -> int:
         """Transfer the partitions that this node leads to their preferred leaders. Return how many moved.
@@ -67,7 +70,7 @@ class LeadershipHandover:
         self._groups_ready_last_round = dict.fromkeys(ready_transfers)
         transfer_results = await gather_bounded(
             [partial(transfer_leadership, group, [target]) for group, target in due_transfers],
-            ROUTINE_TRANSFERS_MAX,
+            NON_URGENT_TRANSFERS_MAX,
         )
         if due_transfers:
             _log.info(
@@ -81,8 +84,10 @@ class LeadershipHandover:
 
         Return whether the partition was handed over.
         """
-        target = self._preferred_leader_if_ready(group) if group.is_established_leader else None
-        return target is not None and await transfer_leadership(group, [target])
+        preferred_leader = (
+            self._preferred_leader_if_ready(group) if group.is_established_leader else None
+        )
+        return preferred_leader is not None and await transfer_leadership(group, [preferred_leader])
 
     async def hand_over_if_out_of_service(self) -> None:
         """Try once to hand over every leadership, if this node is in maintenance or drained."""
@@ -90,7 +95,7 @@ class LeadershipHandover:
             return
         transfer_results = await gather_bounded(
             [partial(self.hand_over, group_id) for group_id in sorted(self._locally_led_groups())],
-            ROUTINE_TRANSFERS_MAX,
+            NON_URGENT_TRANSFERS_MAX,
         )
         if any(transfer_results):
             _log.info("leaders_left_resting_node", extra={"moved": sum(transfer_results)})
@@ -160,11 +165,11 @@ class LeadershipHandover:
         The order of equally good nodes depends on the group id, which spreads the leaderships.
         """
         live_node_ids = self._group_host.live_nodes()
-        progress = group.replica_progress()
+        match_positions = group.replica_progress()
         log_end = group.log.end.end
 
         def match(replica: Replica) -> Position:
-            return progress.get(replica.replica_id, Position(0))
+            return match_positions.get(replica.replica_id, Position(0))
 
         ready_replicas = [
             replica

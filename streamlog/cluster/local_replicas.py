@@ -55,16 +55,18 @@ from streamlog.model.internal_topics import MAILBOXES_TOPIC, is_internal
 
 CONCURRENT_CREATIONS_MAX: Final = 128
 RETRY_PAUSE_MS: Final = 500
-RENEW_TIMEOUT_MS: Final = 5_000
+REPLACEMENT_REQUEST_TIMEOUT_MS: Final = 5_000
 LEADER_CREATION_PAUSE_MS: Final = 20
-"""The pause before creating the replicas that will lead. Nodes learn of a creation a few ms apart,
-and a candidate whose voters do not exist yet loses an election timeout.
+"""The pause between creating this node's follower replicas and the replicas that will lead.
+
+Nodes learn of a new partition a few ms apart. A candidate whose voters do not exist yet loses its
+election, and has to wait for an election timeout.
 """
 HEAD_START_PER_REPLICA_MS: Final = 5
-"""The head start that a preferred leader gets in the first election, per replica created in a round.
+"""How long a new follower delays its first election, for each replica that is created along with it.
 
-Without it, the fastest node would lead all partitions of a large topic and keep the other nodes
-busy.
+The delay lets the preferred leader win. Without it, the fastest node would lead all partitions of
+a large topic and keep the other nodes busy.
 """
 PARTITION_GROUP_KIND: Final = "partition"
 
@@ -105,9 +107,9 @@ class LocalReplicas:
         self._deferred_creations: dict[GroupId, ReplicaId] = {}
         """The replicas that are placed on this node but must not be created yet, by Raft group."""
         self._replicas_lost_from_journal: dict[GroupId, ReplicaId] = {}
-        """The replicas whose creation a damaged journal forgot, by Raft group.
+        """The ids of the replicas that were lost because journal damage erased their creation, by Raft group.
 
-        They once existed on this node, but the store has their predecessors instead.
+        Each once existed on this node, but the disk now has an older replica of that partition instead.
         """
         self._change_listeners: list[Callable[[], None]] = []
         self._removal_listeners: list[Callable[[GroupId], None]] = []
@@ -148,7 +150,7 @@ class LocalReplicas:
         for partition, replica_id in self.replicas_to_replace:
             command = RenewReplica(partition.topic_id, partition.number, replica_id)
             try:
-                await forwarder.execute(command, RENEW_TIMEOUT_MS)
+                await forwarder.execute(command, REPLACEMENT_REQUEST_TIMEOUT_MS)
             except StreamlogError as error:
                 _log.info("renewal_postponed", extra={"reason": str(error)})
                 return
@@ -165,10 +167,13 @@ class LocalReplicas:
         self._removal_listeners.append(listener)
 
     def on_records_applied(
-        self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
+        self,
+        records: Sequence[tuple[Position, Record]],
+        state: MetadataState,
+        applied_offset: Position,
     ) -> None:
         self._state = state
-        self._applied_metadata_offset = end
+        self._applied_metadata_offset = applied_offset
         for _, record in records:
             match record:
                 case TopicCreated() | PartitionsAdded() | TopicDeleted():
@@ -184,9 +189,9 @@ class LocalReplicas:
         if self._changed_topic_ids or self._must_check_all_topics:
             self._reconcile_needed.set()
 
-    def on_state_replaced(self, state: MetadataState, end: Position) -> None:
+    def on_state_replaced(self, state: MetadataState, applied_offset: Position) -> None:
         self._state = state
-        self._applied_metadata_offset = end
+        self._applied_metadata_offset = applied_offset
         self._must_check_all_topics = True
         self._reconcile_needed.set()
 
@@ -207,7 +212,9 @@ class LocalReplicas:
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
                 self._reconcile_needed.set()
 
-    async def _reconcile_with_metadata(self, state: MetadataState, end: Position) -> bool:
+    async def _reconcile_with_metadata(
+        self, state: MetadataState, applied_offset: Position
+    ) -> bool:
         """Create and remove local replicas of the changed topics, to match the metadata `state`.
 
         Return False if something failed or must wait, so that the caller has to try again.
@@ -230,11 +237,11 @@ class LocalReplicas:
         if not creations and not removals:
             self._notify_changed()
             if self._local_state.state.creations_forgotten:
-                await self._save_progress(end, ())
+                await self._save_progress(applied_offset, ())
             return not has_pending_replacements
         # Remove first, because a new replica may replace an older one on this node.
         if removals:
-            await self._save_progress(end, creations)
+            await self._save_progress(applied_offset, creations)
         failures = await self._run_replica_changes(
             [partial(self._remove_replica, *removal) for removal in removals]
         )
@@ -249,9 +256,12 @@ class LocalReplicas:
         leader_creations = [
             partition for partition in creations if self._is_initial_leader(partition)
         ]
-        round_ms = HEAD_START_PER_REPLICA_MS * len(creations)
+        election_delay_ms = HEAD_START_PER_REPLICA_MS * len(creations)
         failures += await self._run_replica_changes(
-            [partial(self._create_replica, partition, round_ms) for partition in follower_creations]
+            [
+                partial(self._create_replica, partition, election_delay_ms)
+                for partition in follower_creations
+            ]
         )
         if any(
             len(partition.replicas) > 1 for partition in leader_creations if partition.version == 0
@@ -273,7 +283,7 @@ class LocalReplicas:
             self._changed_topic_ids.update(changed_topic_ids)
             self._must_check_all_topics = self._must_check_all_topics or should_check_all_topics
             return False
-        await self._save_progress(end, ())
+        await self._save_progress(applied_offset, ())
         return not has_pending_replacements
 
     async def _schedule_replacements(
@@ -289,14 +299,14 @@ class LocalReplicas:
         """
         if not replacements:
             return False
-        members = await self._fetch_committed_members(
+        members_by_group = await self._fetch_committed_members(
             [partition.group_id for partition in replacements]
         )
         has_pending_replacements = False
         for partition in replacements:
             replica = self._desired_local_replica(partition)
             assert replica is not None
-            if replica.replica_id in members.get(partition.group_id, ()):
+            if replica.replica_id in members_by_group.get(partition.group_id, ()):
                 removals.append((partition.topic_id, partition.group_id))
                 creations.append(partition)
                 self._deferred_creations.pop(partition.group_id, None)
@@ -307,8 +317,10 @@ class LocalReplicas:
                 has_pending_replacements = True
         return has_pending_replacements
 
-    async def _save_progress(self, end: Position, due_creations: Sequence[Partition]) -> None:
-        """Record on disk that the replica changes below metadata offset `end` have been carried out.
+    async def _save_progress(
+        self, applied_offset: Position, due_creations: Sequence[Partition]
+    ) -> None:
+        """Record on disk that the replica changes below metadata offset `applied_offset` have been carried out.
 
         The deferred creations and the partitions in `due_creations` are recorded as not yet created.
         """
@@ -318,7 +330,7 @@ class LocalReplicas:
             assert newest_replica is not None
             pending_creations[partition.group_id] = newest_replica.replica_id
         await self._local_state.save(
-            created_through=end,
+            created_through=applied_offset,
             waiting=tuple(sorted(pending_creations.items())),
             creations_forgotten=False,
         )
@@ -346,7 +358,7 @@ class LocalReplicas:
                 desired_replica = self._desired_local_replica(partition)
                 self._deferred_creations.pop(group_id, None)
                 self._replicas_lost_from_journal.pop(group_id, None)
-                was_here = newest_replica is not None and (
+                was_created_here = newest_replica is not None and (
                     local_state.creations_forgotten
                     or (
                         partition.metadata_offset_of_placement(newest_replica)
@@ -360,7 +372,7 @@ class LocalReplicas:
                         newest_replica is not None
                         and newest_replica.replica_id != _local_replica_id(hosted_group)
                     )
-                    if newest_replica is not None and is_replaced and was_here:
+                    if newest_replica is not None and is_replaced and was_created_here:
                         self._replicas_lost_from_journal[group_id] = newest_replica.replica_id
                     elif newest_replica is not None and is_replaced:
                         self._deferred_creations[group_id] = newest_replica.replica_id
@@ -374,7 +386,7 @@ class LocalReplicas:
                 if newest_replica is None:
                     continue
                 is_leaving = newest_replica in partition.leaving
-                if was_here or partition.initial_membership(newest_replica) is None:
+                if was_created_here or partition.initial_membership(newest_replica) is None:
                     if not is_leaving:
                         self._report_lost_replica(partition)
                 elif is_leaving and not partition.is_initial_member(newest_replica):
@@ -478,7 +490,7 @@ class LocalReplicas:
         """Return whether this node is the preferred leader of a partition that has never moved."""
         return partition.version == 0 and partition.preferred_leader == self._identity.node_id
 
-    async def _create_replica(self, partition: Partition, round_ms: int = 0) -> None:
+    async def _create_replica(self, partition: Partition, election_delay_ms: int = 0) -> None:
         topic = None if self._state is None else self._state.topics.get(partition.topic_id)
         if topic is None:
             return  # It was deleted meanwhile, and its replicas must not differ in their creation.
@@ -496,13 +508,13 @@ class LocalReplicas:
             freed_by_snapshots=is_internal(topic.name) and topic.name != MAILBOXES_TOPIC,
             slot_bits=topic.slot_bits,
         )
-        awaits_leader = (
+        should_wait_for_preferred_leader = (
             partition.version == 0 and partition.preferred_leader in self._group_host.live_nodes()
         )
         await self._group_host.create(
             creation,
             campaign=self._is_initial_leader(partition),
-            election_delay_ms=round_ms if awaits_leader else 0,
+            election_delay_ms=election_delay_ms if should_wait_for_preferred_leader else 0,
         )
         self._groups_by_topic.setdefault(partition.topic_id, {})[partition.group_id] = None
 

@@ -49,10 +49,11 @@ class LocalState:
     created_through: Position = Position(0)
     """The metadata offset below which all creations and removals of replicas were carried out."""
     waiting: tuple[tuple[GroupId, ReplicaId], ...] = ()
-    """The replicas below `created_through` that were not created yet.
+    """The replicas that this node has not created yet, although they were assigned to it earlier.
 
-    An older replica of the same partition had yet to leave this node, or was leaving it when this
-    state was saved.
+    Each is a pair of Raft group id and replica id, and was assigned below the metadata offset
+    `created_through`. An older replica of the same partition had yet to leave this node, or was
+    leaving it when this state was saved.
     """
     creations_forgotten: bool = False
     """Whether part of the journal was unreadable. Replicas that were created after

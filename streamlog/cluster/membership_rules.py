@@ -91,7 +91,7 @@ class DescribeNodeAnswer:
     heard_boot_id: int = 0
     """The boot id of the live process that the responder sees under the caller's node id, or 0."""
     heard_lsn: int = 0
-    """The highest LSN up to which the responder has ever seen the caller's journal reported durable."""
+    """The highest journal sequence number (LSN) that the responder has seen the caller report as durable."""
     asker_removed: bool = False
     """Whether the asking node was removed from the responding node's cluster."""
     host: str = ""
@@ -131,7 +131,7 @@ def check_local_state(identity: DirectoryIdentity, saved_record: BootstrapRecord
 
 
 def may_describe_this_node(identity: DirectoryIdentity, answer: DescribeNodeAnswer) -> bool:
-    """Return whether a DescribeNode response may describe this node.
+    """Return whether a DescribeNode response counts as evidence about this node.
 
     It does not if the responder is in another cluster, where the same node id means another node.
     """
@@ -175,9 +175,11 @@ def check_controllers_in_own_cluster(
     They must also be more than half as many as the `remembered_controllers`, which this node's own
     metadata log names.
     """
-    records = [answer.bootstrap_record for answer in answers if answer.bootstrap_record is not None]
-    foreign_records = [record for record in records if record != own_record]
-    own_cluster_count = len(records) - len(foreign_records) + config.is_controller
+    bootstrap_records = [
+        answer.bootstrap_record for answer in answers if answer.bootstrap_record is not None
+    ]
+    foreign_records = [record for record in bootstrap_records if record != own_record]
+    own_cluster_count = len(bootstrap_records) - len(foreign_records) + config.is_controller
     if len(foreign_records) > own_cluster_count and 2 * len(foreign_records) > len(
         remembered_controllers
     ):
@@ -222,36 +224,41 @@ def agreed_bootstrap_record(answers: Sequence[DescribeNodeAnswer]) -> BootstrapR
     """
     first_node_and_record: tuple[NodeId, BootstrapRecord] | None = None
     for answer in answers:
-        record = answer.bootstrap_record
-        if record is None:
+        bootstrap_record = answer.bootstrap_record
+        if bootstrap_record is None:
             continue
         if first_node_and_record is None:
-            first_node_and_record = answer.node_id, record
-        elif record != first_node_and_record[1]:
+            first_node_and_record = answer.node_id, bootstrap_record
+        elif bootstrap_record != first_node_and_record[1]:
             raise StreamlogError(
                 Reason.CLUSTER_MISMATCH,
                 f"controller {first_node_and_record[0]} belongs to cluster {first_node_and_record[1].cluster_id:032x},"
-                f" controller {answer.node_id} to {record.cluster_id:032x}: name the controllers of"
+                f" controller {answer.node_id} to {bootstrap_record.cluster_id:032x}: name the controllers of"
                 " one cluster",
             )
     return None if first_node_and_record is None else first_node_and_record[1]
 
 
 def find_own_bootstrap_replica(
-    record: BootstrapRecord, identity: DirectoryIdentity
+    bootstrap_record: BootstrapRecord, identity: DirectoryIdentity
 ) -> Replica | None:
     """Return this node's metadata replica in the bootstrap record, or None if the node joins later.
 
     Raises NODE_ID_TAKEN if the record has this node's id with another data directory.
     """
     own_replica = next(
-        (voter for voter in record.membership.voters if voter.node_id == identity.node_id), None
+        (
+            voter
+            for voter in bootstrap_record.membership.voters
+            if voter.node_id == identity.node_id
+        ),
+        None,
     )
     if own_replica is not None and own_replica.directory_id != identity.directory_id:
         raise StreamlogError(
             Reason.NODE_ID_TAKEN,
             f"node id {own_replica.node_id} belongs to data directory"
-            f" {own_replica.directory_id:032x} in cluster {record.cluster_id:032x}, this is"
+            f" {own_replica.directory_id:032x} in cluster {bootstrap_record.cluster_id:032x}, this is"
             f" {identity.directory_id:032x}: a blank or other disk needs a node id"
             " that was never used",
             {"node_id": str(own_replica.node_id)},
@@ -273,9 +280,13 @@ def may_bootstrap(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> 
     It must be the first configured controller and have `new.cluster` set. `answers` are the DescribeNode
     responses of the other controllers, none of which may belong to a cluster yet.
     """
-    is_first = config.bootstrap and config.node_id == config.controllers[0][0]
-    all_answer = len(answers) == len(config.controllers) - 1
-    return is_first and all_answer and not answers_with_other_controllers(config, answers)
+    is_bootstrapping_controller = config.bootstrap and config.node_id == config.controllers[0][0]
+    have_all_controllers_answered = len(answers) == len(config.controllers) - 1
+    return (
+        is_bootstrapping_controller
+        and have_all_controllers_answered
+        and not answers_with_other_controllers(config, answers)
+    )
 
 
 def check_controller_hosts(config: NodeConfig, answers: Sequence[DescribeNodeAnswer]) -> None:
@@ -299,11 +310,11 @@ def new_bootstrap_record(
     answers: Sequence[DescribeNodeAnswer],
 ) -> BootstrapRecord:
     """Return the bootstrap record of a new cluster whose voters are the listed controllers."""
-    directories = {answer.node_id: answer.directory_id for answer in answers}
-    directories[identity.node_id] = identity.directory_id
+    directory_ids_by_node = {answer.node_id: answer.directory_id for answer in answers}
+    directory_ids_by_node[identity.node_id] = identity.directory_id
     voters = tuple(
-        Replica(ReplicaId(number), NodeId(node_id), directories[NodeId(node_id)])
-        for number, (node_id, _) in enumerate(config.controllers, start=1)
+        Replica(ReplicaId(replica_id), NodeId(node_id), directory_ids_by_node[NodeId(node_id)])
+        for replica_id, (node_id, _) in enumerate(config.controllers, start=1)
     )
     return BootstrapRecord(cluster_id, Membership(voters), NEWEST_VERSION)
 
@@ -402,7 +413,7 @@ def membership_claim_error(
 
     `cluster_id` is this node's cluster, or 0 if its data directory is empty.
     """
-    member = (
+    claim_text = (
         f"node {node_id} is a member of cluster {claim.cluster_id:032x}, according to node"
         f" {claim.node_id} of that cluster"
     )
@@ -416,12 +427,12 @@ def membership_claim_error(
     if cluster_id == 0:
         return StreamlogError(
             Reason.NODE_ID_TAKEN,
-            f"{member}, and this data directory is blank. {advice}",
+            f"{claim_text}, and this data directory is blank. {advice}",
             {"node_id": str(node_id)},
         )
     return StreamlogError(
         Reason.CLUSTER_MISMATCH,
-        f"this data directory of node {node_id} belongs to cluster {cluster_id:032x}, but {member}."
+        f"this data directory of node {node_id} belongs to cluster {cluster_id:032x}, but {claim_text}."
         f" {advice}",
         {"cluster_id": f"{claim.cluster_id:032x}"},
     )

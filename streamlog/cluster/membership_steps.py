@@ -27,11 +27,16 @@ from replication.group import ReplicatedGroup
 from replication.types import Membership, NodeId, Position, Replica, ReplicaId
 
 LAG_OFFSETS_MAX: Final = 20_000
-"""The largest lag in offsets for becoming a voter or leader. It exceeds a few batches in flight."""
+"""The most offsets by which a replica may lag behind the leader and still become a voter or leader.
+
+The value is larger than the lag that a few batches in flight cause.
+"""
 STEP_TIMEOUT_MS: Final = 10_000
 LAG_ROUNDS_MAX: Final = 5
-"""How many rounds of about 200 ms a new voter may lag. Such a replica keeps up with the log, and
-lags only because of batches in flight and slow disks.
+"""How many of its recent log ends a leader remembers, one for about every 200 ms.
+
+A new replica must reach the oldest of them before it becomes a voter. Such a replica keeps up with
+the log, and lags only because of batches in flight and slow disks.
 """
 
 _log = logging.getLogger(__name__)
@@ -41,15 +46,15 @@ class RecentLogEnds:
     """A leader's log end offsets over about the last second, to tell if a new replica has caught up."""
 
     def __init__(self) -> None:
-        self._ends: deque[Position] = deque(maxlen=LAG_ROUNDS_MAX)
+        self._log_ends: deque[Position] = deque(maxlen=LAG_ROUNDS_MAX)
 
-    def record_end(self, end: Position) -> Position:
+    def record_end(self, log_end: Position) -> Position:
         """Remember the log's current end offset, and return the oldest remembered one.
 
         A new replica must reach the returned offset before it may become a voter.
         """
-        self._ends.append(end)
-        return self._ends[0]
+        self._log_ends.append(log_end)
+        return self._log_ends[0]
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,10 +114,10 @@ def next_membership_step(
         ]
         learners = tuple(sorted((*staying_learners, *missing_replicas)))
         return ChangeMembers(Membership(current_membership.voters, (), learners, target.version))
-    newcomers = [
+    new_voters = [
         voter for voter in target.voters if not current_membership.is_voter(voter.replica_id)
     ]
-    if not all(is_ready(newcomer) for newcomer in newcomers):
+    if not all(is_ready(new_voter) for new_voter in new_voters):
         return WaitForReplicas()
     if any(voter.replica_id == own_replica_id for voter in target.voters):
         return ChangeMembers(target)
@@ -123,7 +128,7 @@ def next_membership_step(
     )
     if successors:
         return HandOverLeadership(successors)
-    if not newcomers:
+    if not new_voters:
         return WaitForReplicas()
     leader = current_membership.find(own_replica_id)
     assert leader is not None
@@ -147,14 +152,16 @@ async def take_membership_step(
     """
     if not group.is_established_leader:
         return False
-    progress = group.replica_progress()
+    match_positions = group.replica_progress()
     log_end = group.log.end.end
     catch_up_position = recent_log_ends.record_end(log_end)
 
     def ready(replica: Replica) -> bool:
-        match = progress.get(replica.replica_id, Position(0))
-        may_vote = match >= catch_up_position or group.membership.is_voter(replica.replica_id)
-        lag = group.creation.offsets_between(match, log_end)
+        match_position = match_positions.get(replica.replica_id, Position(0))
+        may_vote = match_position >= catch_up_position or group.membership.is_voter(
+            replica.replica_id
+        )
+        lag = group.creation.offsets_between(match_position, log_end)
         return replica.node_id in live_node_ids and lag <= LAG_OFFSETS_MAX and may_vote
 
     step = next_membership_step(group.membership, target, group.creation.local_replica_id, ready)
@@ -165,16 +172,17 @@ async def take_membership_step(
                     await group.change_membership(target)  # returns when it is committed
                     return True
                 case ChangeMembers(step_target):
-                    find = group.membership.find
+                    find_replica = group.membership.find
                     has_new_replicas = any(
-                        find(replica.replica_id) is None for replica in step_target.replicas()
+                        find_replica(replica.replica_id) is None
+                        for replica in step_target.replicas()
                     )
                     if may_begin or not has_new_replicas:
                         await group.change_membership(step_target)
                 case HandOverLeadership(step_target):
                     ranked_successors = sorted(
                         step_target,
-                        key=lambda replica: progress.get(replica.replica_id, 0),
+                        key=lambda replica: match_positions.get(replica.replica_id, 0),
                         reverse=True,
                     )
                     await transfer_leadership(
@@ -187,19 +195,19 @@ async def take_membership_step(
     return False
 
 
-async def transfer_leadership(group: ReplicatedGroup, targets: Sequence[NodeId]) -> bool:
+async def transfer_leadership(group: ReplicatedGroup, candidate_node_ids: Sequence[NodeId]) -> bool:
     """Offer a Raft group's leadership to each target in turn. Return whether this node gave it up."""
-    for target in targets:
+    for candidate_node_id in candidate_node_ids:
         if not group.is_established_leader:
             return True
         try:
-            await group.transfer_leadership(target)
+            await group.transfer_leadership(candidate_node_id)
         except ReplicationError as error:
             _log.debug(
                 "leadership_not_taken",
                 extra={
                     "group": group.creation.group_id,
-                    "target": target,
+                    "target": candidate_node_id,
                     "reason": str(error),
                 },
             )

@@ -54,7 +54,10 @@ class MetadataReplicaOpener:
         registration: Callable[[int], RegisterNode],
         problems: NodeProblems,
     ) -> None:
-        """Take `registration`, which builds this node's RegisterNode command for a cluster id."""
+        """Store the dependencies that are needed to open or replace the metadata replica.
+
+        `registration` is a function that builds this node's RegisterNode command for a cluster id.
+        """
         self._identity = identity
         self._local_state = local
         self._group_host = host
@@ -101,8 +104,8 @@ class MetadataReplicaOpener:
         creation = GroupCreation(
             METADATA_GROUP, membership, replica_id, METADATA_GROUP_KIND, freed_by_snapshots=True
         )
-        is_first = membership.voters[0].replica_id == replica_id
-        return await self._group_host.create(creation, campaign=is_first)
+        is_first_voter = membership.voters[0].replica_id == replica_id
+        return await self._group_host.create(creation, campaign=is_first_voter)
 
     async def _recover_or_replace_replica(
         self, group: ReplicatedGroup | None, bootstrap_record: BootstrapRecord

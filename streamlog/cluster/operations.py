@@ -48,8 +48,8 @@ from streamlog.model.settings.live import LiveSettings
 
 PRODUCER_ID_BLOCK_SIZE: Final = 1_000
 """The number of producer ids that a node takes from the metadata at a time."""
-VIEW_WAIT_MS: Final = 5_000
-"""The longest that a change waits to appear in this node's own view."""
+LOCAL_APPLY_TIMEOUT_MS: Final = 5_000
+"""The longest wait for this node to apply a metadata change that the leader has committed."""
 
 _log = logging.getLogger(__name__)
 
@@ -102,9 +102,10 @@ class MetadataOperations:
         timeout_ms: float | None = None,
         user: str = "",
     ) -> Topic:
-        """Create a topic, which is committed on return. A count of 0 selects the node's default.
+        """Create a topic, and return it once the creation is committed.
 
-        The topic and its partitions count against the share of `user`. Raises StreamlogError:
+        A `partition_count` or `replication_factor` of 0 selects the node's default. The topic and its
+        partitions count against the share that `user` has of the cluster's limits. Raises StreamlogError:
         INVALID_TOPIC_NAME, INVALID_PARTITION_COUNT, INVALID_REPLICATION_FACTOR, INVALID_CONFIG,
         TOPIC_EXISTS, METADATA_UNAVAILABLE, METADATA_OUTCOME_UNKNOWN.
         """
@@ -157,7 +158,7 @@ class MetadataOperations:
     ) -> Topic:
         """Grow a topic to `partition_count` partitions. Raises the errors of `alter_topic`.
 
-        The new partitions count against the share of `user`.
+        The new partitions count against the share that `user` has of the cluster's limit on partitions.
         """
         check_topic_name(name)
         if assigned:
@@ -319,8 +320,8 @@ class MetadataOperations:
         user_names = [
             access_entry.name for access_entry in command.put if isinstance(access_entry, User)
         ]
-        may_be_new = not (command.validate_only or command.only_first)
-        for creation_hook in self.user_creation_hooks if user_names and may_be_new else ():
+        may_create_users = not (command.validate_only or command.only_first)
+        for creation_hook in self.user_creation_hooks if user_names and may_create_users else ():
             await creation_hook(user_names)
         decoy_key = self._random.getrandbits(256).to_bytes(32)
         command_result = await self._execute_and_wait(
@@ -388,7 +389,7 @@ class MetadataOperations:
         logged.
         """
         try:
-            async with asyncio.timeout(VIEW_WAIT_MS / 1_000):
+            async with asyncio.timeout(LOCAL_APPLY_TIMEOUT_MS / 1_000):
                 await self._view.wait_until_applied(offset)
         except TimeoutError:
-            _log.warning("metadata_view_behind", extra={"waited_ms": VIEW_WAIT_MS})
+            _log.warning("metadata_view_behind", extra={"waited_ms": LOCAL_APPLY_TIMEOUT_MS})

@@ -95,5 +95,5 @@ def _describe_disputed_clock(clock: ClusterClock) -> str:
     )
 
 
-def _format_seconds(span_ms: float) -> str:
-    return f"{span_ms / 1_000:.1f} s"
+def _format_seconds(duration_ms: float) -> str:
+    return f"{duration_ms / 1_000:.1f} s"

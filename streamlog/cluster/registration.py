@@ -1,7 +1,8 @@
-"""Registers this start of the node with the metadata leader, and checks that it stays the newest.
+"""Registers this node's process with the metadata leader, and checks that no newer one replaces it.
 
-A node registers its address, its rack, its host and its boot id at every start. If a later start of the same
-directory, or of a copy, registers, this process must stop (`membership_rules`).
+A node registers its address, its rack, its host and its boot id at every start. If a later process
+registers with the same data directory, or with a copy of it, this process must stop
+(`membership_rules`).
 """
 
 from __future__ import annotations
@@ -85,7 +86,7 @@ class NodeRegistrar:
         return self._registered_node is not None and self._registered_node.boot_id == self._boot_id
 
     @property
-    def _listeners(self) -> tuple[tuple[str, str], ...]:
+    def _advertised_listeners(self) -> tuple[tuple[str, str], ...]:
         return tuple(
             (listener.name, listener.advertised) for listener in self._settings.current.listeners
         )
@@ -105,7 +106,10 @@ class NodeRegistrar:
             and node.host != self._settings.current.host_name
         ):
             return True
-        return state.cluster_version >= VERSION_WITH_LISTENERS and node.listeners != self._listeners
+        return (
+            state.cluster_version >= VERSION_WITH_LISTENERS
+            and node.listeners != self._advertised_listeners
+        )
 
     @property
     def _registered_node(self) -> Node | None:
@@ -123,7 +127,7 @@ class NodeRegistrar:
             self._boot_id,
             self._clock.wall_ms(),
             supported_version=NEWEST_VERSION,
-            listeners=self._listeners,
+            listeners=self._advertised_listeners,
             host=self._settings.current.host_name,
         )
 
@@ -172,14 +176,14 @@ class NodeRegistrar:
                 self._first_group_id_since_start = state.next_group_id
             self._view.caught_up.set()
             while (
-                refusal := superseded_process_error(
+                superseded_error := superseded_process_error(
                     self._identity, self._boot_id, self._registered_node
                 )
             ) is None:
                 if self._is_registration_incomplete:
                     break
                 await self._view.wait_for_change()
-            if refusal is None:
+            if superseded_error is None:
                 continue
             own_node_entry = registration.node
             current_node_entry = self._registered_node
@@ -188,7 +192,7 @@ class NodeRegistrar:
                 or current_node_entry is None
                 or own_node_entry.registered_at_ms <= current_node_entry.registered_at_ms
             ):
-                raise refusal
+                raise superseded_error
             # An earlier start's registration was committed late, so register this one again.
 
     def _describe_unreachable_controllers(self, error: StreamlogError) -> str:

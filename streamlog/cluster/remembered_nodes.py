@@ -25,17 +25,19 @@ from streamlog.cluster.metadata.records import NodeRegistered
 CHUNK_BYTES: Final = 1 << 20
 
 
-def controllers_in_local_log(host: GroupHost) -> tuple[NodeId, ...]:
+def controllers_in_local_log(group_host: GroupHost) -> tuple[NodeId, ...]:
     """Return the voters of the newest metadata configuration on this disk, in ascending order.
 
     A joint configuration includes its old voters. The result is empty if this node has no metadata
     log.
     """
-    group = host.groups.get(METADATA_GROUP)
+    group = group_host.groups.get(METADATA_GROUP)
     if group is None:
         return ()
-    members = group.membership
-    return tuple(sorted({replica.node_id for replica in (*members.voters, *members.old_voters)}))
+    membership = group.membership
+    return tuple(
+        sorted({replica.node_id for replica in (*membership.voters, *membership.old_voters)})
+    )
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,14 +50,16 @@ class NodeAddressFromLog:
 
 
 async def read_addresses_from_log(
-    log: ReplicaLog, codec: EntryCodec, begin: Position
+    log: ReplicaLog, codec: EntryCodec, start_offset: Position
 ) -> dict[NodeId, NodeAddressFromLog]:
-    """Return the newest address of each node that registered from offset `begin` on.
+    """Return the newest address of each node that registered from offset `start_offset` on.
 
     A damaged log is read only up to the damage.
     """
     addresses_by_node: dict[NodeId, NodeAddressFromLog] = {}
-    read_offset = max(begin, log.start.end)  # without a snapshot, `begin` may be below the start
+    read_offset = max(
+        start_offset, log.start.end
+    )  # without a snapshot, `start_offset` may be below the start
     while not log.needs_install and read_offset < log.end.end:
         try:
             frames = await log.read(read_offset, log.end.end, CHUNK_BYTES)
@@ -64,9 +68,9 @@ async def read_addresses_from_log(
             break  # The damage is already reported for repair, or an install replaced the log.
         if not entries:
             break
-        for offset, value in codec.values(frames):
+        for offset, record_bytes in codec.values(frames):
             try:
-                record = decode_record(value)
+                record = decode_record(record_bytes)
             except UnreadableMetadata:
                 continue  # A newer release wrote it. Applying it will show if that is an error.
             if isinstance(record, NodeRegistered):

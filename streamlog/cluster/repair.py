@@ -50,12 +50,15 @@ READ_TIMEOUT_MS: Final = 10_000.0
 RETRY_PAUSE_MS: Final = 500.0
 RETRY_PAUSE_MS_MAX: Final = 30_000.0
 INSTALL_RETRY_PAUSE_MS_MAX: Final = 1_000.0
-"""The longest pause before an install is requested again. A replica accepts no install while
-entries are in flight to it.
+"""The longest pause before a damaged replica asks its leader for a snapshot install again.
+
+Repeating is needed because a replica accepts no install while entries are in flight to it.
 """
 SEGMENT_DELETION_WAIT_MS: Final = 8_000.0
-"""The time within which a segment wholly below the log's start is normally deleted. A retry pause
-above this means that it was not.
+"""The time within which a segment that lies wholly below its log's start is normally deleted.
+
+Once the pause between repair attempts has grown beyond this, the repairer stops expecting that a
+damaged segment will simply be deleted.
 """
 
 _LOG = logging.getLogger(__name__)
@@ -65,7 +68,10 @@ class NoIntactCopy(Exception):
     """A damaged range of a log cannot be repaired, because no reachable replica has an intact copy."""
 
     def __init__(self, failures: Sequence[str], *, deleted: bool) -> None:
-        """Take each replica's error text, and whether some replica has `deleted` the log range."""
+        """Create the error from `failures`, the error text of each replica that was asked for a copy.
+
+        `deleted` says whether some replica has already deleted the damaged range of the log.
+        """
         super().__init__("; ".join(failures) or "no other node holds a replica")
         self.deleted = deleted
 
@@ -82,8 +88,11 @@ class Repairer:
         damage: DamageReports,
         hand_over: Callable[[GroupId], Awaitable[bool]],
     ) -> None:
-        """Take `hand_over`, which tries to transfer a Raft group's leadership to another node."""
-        self._hand_over = hand_over
+        """Create the repairer, and subscribe it to the storage's reports of damage.
+
+        `hand_over` is a function that tries to transfer a Raft group's leadership to another node.
+        """
+        self._hand_over_leadership = hand_over
         self._node_id = node_id
         self._view = view
         self._group_host = host
@@ -165,11 +174,11 @@ class Repairer:
         log = cast("GroupLog", group.log)
         failures = []
         was_range_deleted = False
-        for source, fetch in self._repair_sources(group):
+        for source_label, fetch_copy in self._repair_sources(group):
             try:
-                await log.repair(damaged_range.start, fetch)
+                await log.repair(damaged_range.start, fetch_copy)
             except (CallFailed, StreamlogError, LogCorrupt, DecodeError) as error:
-                failures.append(f"{source}: {error}")
+                failures.append(f"{source_label}: {error}")
                 was_range_deleted = was_range_deleted or _is_range_deleted_error(error)
             else:
                 return
@@ -177,7 +186,7 @@ class Repairer:
 
     async def _request_snapshot_install(self, group: ReplicatedGroup) -> None:
         if group.role is Role.LEADER:
-            await self._hand_over(group.creation.group_id)
+            await self._hand_over_leadership(group.creation.group_id)
         group.request_install()
 
     def _repair_sources(self, group: ReplicatedGroup) -> Sequence[tuple[str, FetchCopy]]:
@@ -188,10 +197,11 @@ class Repairer:
         so that the segment can be deleted.
         """
         live_nodes = self._group_host.live_nodes()
-        nodes = dict.fromkeys(replica.node_id for replica in group.membership.replicas())
-        nodes.pop(self._node_id, None)
+        other_node_ids = dict.fromkeys(replica.node_id for replica in group.membership.replicas())
+        other_node_ids.pop(self._node_id, None)
         ordered_nodes = sorted(
-            nodes, key=lambda node_id: (node_id != group.leader, node_id not in live_nodes, node_id)
+            other_node_ids,
+            key=lambda node_id: (node_id != group.leader, node_id not in live_nodes, node_id),
         )
         addresses = ((node_id, self._view.address_of(node_id)) for node_id in ordered_nodes)
         sources: list[tuple[str, FetchCopy]] = [
@@ -207,10 +217,10 @@ class Repairer:
         request = pb.ReadLogRequest(
             group_id=creation.group_id, start_offset=start, end_offset=end, max_bytes=READ_BYTES
         )
-        answer = await self._channels.call(
+        response_bytes = await self._channels.call(
             address, "ReadLog", request.SerializeToString(), READ_TIMEOUT_MS, node_id
         )
-        frames = pb.ReadLogResponse.FromString(answer).frames
+        frames = pb.ReadLogResponse.FromString(response_bytes).frames
         entries, _ = self._codec.split(creation, frames)
         return entries, frames
 
@@ -223,8 +233,10 @@ def _needs_snapshot_install(
     group: ReplicatedGroup, damaged_range: DamagedLogRange, *, waited: bool
 ) -> bool:
     """Return whether only a snapshot install can fix a damaged range that other replicas have deleted."""
-    orders = cast("GroupLog", group.log).orders
-    if group.creation.freed_by_snapshots or (orders and orders[-1].defines_partition_start):
+    cleaning_orders = cast("GroupLog", group.log).orders
+    if group.creation.freed_by_snapshots or (
+        cleaning_orders and cleaning_orders[-1].defines_partition_start
+    ):
         return True
     return damaged_range.start < group.start and (waited or group.start < damaged_range.end)
 
@@ -233,22 +245,22 @@ def _is_range_deleted_error(error: Exception) -> bool:
     return isinstance(error, StreamlogError) and error.reason is Reason.OFFSET_OUT_OF_RANGE
 
 
-async def serve_read_log(host: GroupHost, _: IncomingCall, data: bytes) -> bytes:
+async def serve_read_log(group_host: GroupHost, _: IncomingCall, request_bytes: bytes) -> bytes:
     """Handle a ReadLog call, with which another node fetches committed batches to repair its log.
 
     Raises CallFailed.
     """
-    request = decode_request(pb.ReadLogRequest, data)
+    request = decode_request(pb.ReadLogRequest, request_bytes)
     try:
         return pb.ReadLogResponse(
-            frames=await _read_committed_frames(host, request)
+            frames=await _read_committed_frames(group_host, request)
         ).SerializeToString()
     except StreamlogError as error:
         raise to_call_failed(error) from error
 
 
-async def _read_committed_frames(host: GroupHost, request: pb.ReadLogRequest) -> bytes:
-    group = host.groups.get(GroupId(request.group_id))
+async def _read_committed_frames(group_host: GroupHost, request: pb.ReadLogRequest) -> bytes:
+    group = group_host.groups.get(GroupId(request.group_id))
     start = Position(request.start_offset)
     end = Position(request.end_offset)
     if group is None or group.log.needs_install:

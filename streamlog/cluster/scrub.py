@@ -23,7 +23,10 @@ from streamlog.storage.history.history import ReplicaHistory
 
 READ_BYTES: Final = 1 << 20
 FIRST_ROUND_WITHIN_MS: Final = 600_000
-"""The longest delay before the first round, so that nodes that restart often are scrubbed too."""
+"""The longest delay between a node's start and its first check of all logs for corruption.
+
+The limit ensures that nodes that restart often are checked too.
+"""
 
 _LOG = logging.getLogger(__name__)
 
@@ -39,28 +42,29 @@ class Scrubber:
         damage: DamageReports,
         bytes_per_second: Callable[[], int],
     ) -> None:
-        """Take `bytes_per_second`, a function that returns the current read rate limit, at least 1.
+        """Create the scrubber, which checks this node's logs for corruption.
 
-        It is called after every read, and during long pauses.
+        `bytes_per_second` is a function that returns the current limit on the read rate, at least 1. It is
+        called after every read, and during long pauses.
         """
         self._group_host = host
         self._clock = clock
         self._random = random
         self._damage_reports = damage
         self._pacer = BytePacer(clock.monotonic_ms, bytes_per_second)
-        self.complete_rounds = 0
-        """The number of rounds since the start that read every log to its end."""
-        self.incomplete_rounds = 0
-        """The number of finished rounds since the start that could not read some log to its end."""
+        self.complete_round_count = 0
+        """How many passes over all logs have read every log to its end, since the node started."""
+        self.incomplete_round_count = 0
+        """How many passes over all logs could not read some log to its end, since the node started."""
         self.scrubbed_bytes = 0
-        """The number of bytes read since the start."""
+        """The number of bytes that have been read to check for corruption since the node started."""
 
     async def run_round(self) -> None:
         """Read the committed part of every log once, skipping ranges that are reported as damaged.
 
         The logs are read in random order, so that interrupted rounds do not always miss the same ones.
         """
-        complete = True
+        were_all_logs_read = True
         for group in sorted(self._group_host.groups.values(), key=lambda _: self._random.random()):
             try:
                 await self._scrub_log(group)
@@ -68,12 +72,12 @@ class Scrubber:
                 group_id = group.creation.group_id
                 if self._group_host.groups.get(group_id) is not group or group.log.needs_install:
                     continue  # Removed, or a snapshot install is on its way: nothing is left to read.
-                complete = False
+                were_all_logs_read = False
                 _LOG.info("scrub_interrupted", extra={"group": group_id, "reason": str(error)})
-        if complete:
-            self.complete_rounds += 1
+        if were_all_logs_read:
+            self.complete_round_count += 1
         else:
-            self.incomplete_rounds += 1
+            self.incomplete_round_count += 1
 
     async def _scrub_log(self, group: ReplicatedGroup) -> None:
         """Read one log to its end. Raises ReplicationError or OSError if that fails."""
@@ -85,11 +89,11 @@ class Scrubber:
         if log.orders:
             await self._scrub_history(log.records.history)
         read_offset = log.start.end
-        end = group.commit_end
-        while read_offset < end:
+        commit_end = group.commit_end
+        while read_offset < commit_end:
             began_ms = self._clock.monotonic_ms()
             try:
-                frames = await log.read_file(read_offset, end, READ_BYTES)
+                frames = await log.read_file(read_offset, commit_end, READ_BYTES)
             except (LogCorrupt, OffsetOutOfRange):
                 resume_offset = self._offset_after_failed_read(group, read_offset)
                 if resume_offset is None:
@@ -113,15 +117,15 @@ class Scrubber:
 
     async def _scrub_history(self, history: ReplicaHistory) -> None:
         await history.scrub_manifest()
-        for file in history.files:
-            read_offset = file.info.base
+        for history_file in history.files:
+            read_offset = history_file.info.base
             while (
-                read_offset < file.info.end and file in history.files
+                read_offset < history_file.info.end and history_file in history.files
             ):  # The cleaner may replace it.
                 began_ms = self._clock.monotonic_ms()
                 try:
-                    with history.pin_files(file):
-                        frames = await file.read(read_offset, READ_BYTES)
+                    with history.pin_files(history_file):
+                        frames = await history_file.read(read_offset, READ_BYTES)
                 except LogCorrupt:
                     return  # A copy will replace the whole history.
                 for _, header in iterate_frames(frames):

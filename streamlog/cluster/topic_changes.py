@@ -11,7 +11,10 @@ from streamlog.cluster.metadata.records import Record, topics_changed_by
 from streamlog.cluster.metadata.state import MetadataState
 
 CHANGES_MAX: Final = 1_024
-"""The number of changes that are remembered. A reader that has missed more looks at all topics."""
+"""The number of topic changes that are remembered.
+
+A caller of `changed_since` that has missed more must examine all topics.
+"""
 
 
 class TopicChanges:

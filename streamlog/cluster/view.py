@@ -52,8 +52,8 @@ class NodeAddresses:
 
     def is_sole_founder(self, node_id: NodeId) -> bool:
         state = self._view.state
-        founders = state.bootstrap_record.membership.voters if state else ()
-        return [founder.node_id for founder in founders] == [node_id]
+        initial_voters = state.bootstrap_record.membership.voters if state else ()
+        return [initial_voter.node_id for initial_voter in initial_voters] == [node_id]
 
     def nodes(self) -> Sequence[NodeId]:
         return self._view.other_nodes()
@@ -77,7 +77,7 @@ class ClusterView:
         self._access_policy_watchers: list[Callable[[], None]] = []
         self._user_deletion_watchers: list[Callable[[Sequence[str]], None]] = []
         self.caught_up = Event()
-        """An event that is set when the view contains the registration of this start of the node.
+        """An event that is set once this node has applied the metadata record that registers its process.
 
         From then on, a topic or node that the view lacks does not exist. Before that, the view may show
         the cluster as it was when this node was its only member.
@@ -258,12 +258,15 @@ class ClusterView:
     # AppliedListener.
 
     def on_records_applied(
-        self, records: Sequence[tuple[Position, Record]], state: MetadataState, end: Position
+        self,
+        records: Sequence[tuple[Position, Record]],
+        state: MetadataState,
+        applied_offset: Position,
     ) -> None:
-        self.update(state, end, [record for _, record in records])
+        self.update(state, applied_offset, [record for _, record in records])
 
-    def on_state_replaced(self, state: MetadataState, end: Position) -> None:
-        self.update(state, end)
+    def on_state_replaced(self, state: MetadataState, applied_offset: Position) -> None:
+        self.update(state, applied_offset)
 
     def update(
         self, state: MetadataState, offset: Position, records: Sequence[Record] | None = None

@@ -69,9 +69,10 @@ class PartitionCoordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         settings: LiveSettings,
         worker: ComputeWorker | None = None,
     ) -> None:
-        """Create a coordinator.
+        """Create the coordinator of one partition's replica, `group`, without starting it.
 
-        Pass a `worker` for snapshots if the state is large and fully immutable.
+        If a `worker` is given, snapshots are encoded on it, off the event loop. Pass one if the state is
+        large and fully immutable.
         """
         self.group = group
         self._clock = clock
@@ -231,8 +232,8 @@ class PartitionCoordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         leader_state = self._leader_state = self.create_leader_state()
         self._leader_term = term
         started_tasks = [
-            self._tasks.start(duty, "duty of a coordinator")
-            for duty in leader_state.background_tasks()
+            self._tasks.start(background_coroutine, "duty of a coordinator")
+            for background_coroutine in leader_state.background_tasks()
         ]
         self._leader_tasks = [task for task in started_tasks if task is not None]
 
@@ -240,14 +241,14 @@ class PartitionCoordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         return self.group.role is Role.LEADER and self.group.term == term
 
     def _step_down(self) -> None:
-        lead = self._leader_state
+        leader_state = self._leader_state
         self._leader_state = None
-        duties = self._leader_tasks
+        leader_tasks = self._leader_tasks
         self._leader_tasks = []
-        for task in duties:
+        for task in leader_tasks:
             task.cancel()
-        if lead is not None:
-            lead.end(self.not_leader_error())
+        if leader_state is not None:
+            leader_state.end(self.not_leader_error())
 
     def _step_down_and_report(self, failure: StateMachineFailed) -> None:
         self._step_down()

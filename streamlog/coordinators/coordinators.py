@@ -32,7 +32,7 @@ class CoordinatorSet(ABC, Generic[CoordinatorT]):
         self._cluster = cluster
         self._group_host = group_host
         self._coordinators: dict[GroupId, CoordinatorT] = {}
-        self._starting: dict[GroupId, Task[None] | None] = {}
+        self._start_tasks_by_group: dict[GroupId, Task[None] | None] = {}
         self._tasks = TaskOwner(self.on_failure)
         self._replicas_changed = asyncio.Event()
 
@@ -99,7 +99,7 @@ class CoordinatorSet(ABC, Generic[CoordinatorT]):
                 if group_id not in self._coordinators:
                     new_coordinator = self._coordinators[group_id] = self.create_coordinator(group)
                     # Start concurrently, because one may wait long for a copy of its log.
-                    self._starting[group_id] = self._tasks.start(
+                    self._start_tasks_by_group[group_id] = self._tasks.start(
                         self._start_coordinator(new_coordinator), "start of a coordinator"
                     )
 
@@ -111,5 +111,5 @@ class CoordinatorSet(ABC, Generic[CoordinatorT]):
 
     async def _stop_coordinator(self, group_id: GroupId) -> None:
         coordinator = self._coordinators.pop(group_id)
-        await cancel_and_wait(self._starting.pop(group_id))
+        await cancel_and_wait(self._start_tasks_by_group.pop(group_id))
         await coordinator.stop()

@@ -93,17 +93,17 @@ class InternalTopic:
         return None
 
     async def _create_topic(self) -> Topic:
-        now = self._settings.current
-        hosts = self._cluster.view.host_count()
+        current_settings = self._settings.current
+        host_count = self._cluster.view.host_count()
         try:
             await self._cluster.create_topic(
                 self.name,
-                partition_count=self._partition_count or now.groups_partitions,
-                replication_factor=min(now.groups_replication_factor, hosts),
+                partition_count=self._partition_count or current_settings.groups_partitions,
+                replication_factor=min(current_settings.groups_replication_factor, host_count),
                 overrides={
                     "retention.ms": UNLIMITED,
                     "retention.bytes": UNLIMITED,
-                    "segment.bytes": str(max(now.snapshot_bytes, SEGMENT_BYTES_MIN)),
+                    "segment.bytes": str(max(current_settings.snapshot_bytes, SEGMENT_BYTES_MIN)),
                 },
             )
         except StreamlogError as error:
@@ -115,4 +115,4 @@ class InternalTopic:
                 ) from error
             if error.reason is not Reason.TOPIC_EXISTS:
                 raise
-        return await self._cluster.wait_for_topic(self.name, now.request_timeout_ms)
+        return await self._cluster.wait_for_topic(self.name, current_settings.request_timeout_ms)

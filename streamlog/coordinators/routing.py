@@ -44,7 +44,10 @@ class CoordinatorRouting(CallerBoundService, Generic[CoordinatorT]):
         kind: str,
         check_key: Callable[[str], None],
     ) -> None:
-        """Create the router. `kind` names a key in error messages, and `check_key` validates a key."""
+        """Create the router.
+
+        `kind` says what a key is in error messages, such as "group". `check_key` raises for an invalid key.
+        """
         self._coordinators = coordinators
         self._partitions = partitions
         self._kind = kind
@@ -61,16 +64,20 @@ class CoordinatorRouting(CallerBoundService, Generic[CoordinatorT]):
         except Exception as error:
             raise to_streamlog_error(error) from error
         topic = await self._coordinators.topic.get_or_create()
-        number = partition_of(key, len(topic.partitions))
-        return KeyLocation(topic.topic_id, number, topic.partitions[number].group_id)
+        partition_number = partition_of(key, len(topic.partitions))
+        return KeyLocation(
+            topic.topic_id, partition_number, topic.partitions[partition_number].group_id
+        )
 
     async def find_coordinator(self, key: str) -> LocatedCoordinator[CoordinatorT]:
         """Return the key's coordinator, which must be on this node.
 
         Raises NOT_LEADER with the leader's address, LEADER_NOT_AVAILABLE, or as `locate` does.
         """
-        topic_id, number, _ = await self.locate(key)
-        partition = self._partitions.for_listener(self.listener).find_leader(topic_id, number)
+        topic_id, partition_number, _ = await self.locate(key)
+        partition = self._partitions.for_listener(self.listener).find_leader(
+            topic_id, partition_number
+        )
         coordinator = self._coordinators.coordinator(partition.group.creation.group_id)
         if coordinator is None or coordinator.group is not partition.group:
             raise StreamlogError(

@@ -23,7 +23,9 @@ class FrameCodec(Protocol):
     Callers pass in the classes of the objects that the C code must create.
     """
 
-    def read_header(self, buffer: bytes, position: int, kind: type[Header], /) -> Header | None:
+    def read_header(
+        self, buffer: bytes, position: int, header_class: type[Header], /
+    ) -> Header | None:
         """Decode the header of the frame at `position`, like `batch.read_header`."""
 
     def build_frame(self, draft: object, base_offset: int, term: int, slot: int, /) -> bytes | None:
@@ -42,8 +44,8 @@ class FrameCodec(Protocol):
         topic_id: int,
         partition: int,
         slot_bits: int,
-        header: type,
-        entry: type[Entry],
+        header_class: type,
+        entry_class: type[Entry],
         /,
     ) -> tuple[tuple[Entry, ...], tuple[bytes, ...]] | None:
         """Check and split frames like `BatchEntryCodec.split`. Return None if one is a control entry."""
@@ -55,7 +57,13 @@ class FrameCodec(Protocol):
         """Extend a CRC32C by a frame, like `batch.extend_checksum`."""
 
     def kafka_batches(
-        self, frames: bytes, position: int, room_bytes: int, takes_first: bool, frames_max: int, /
+        self,
+        frames: bytes,
+        position: int,
+        room_bytes: int,
+        must_take_first_frame: bool,
+        frames_max: int,
+        /,
     ) -> tuple[bytes, int, int, int, int, int] | None:
         """Convert stored frames to Kafka's record batches, like `kafka.records.batches.convert_to_kafka_batches`.
 

@@ -1,12 +1,12 @@
-"""Loads the compiled code for the cleaner, `_sieve.c`, and describes its functions.
+"""Loads the C code that filters records for the log cleaner, `_sieve.c`, and describes its functions.
 
-Callers read `compiled_sieve.codec` at each use. `streamlog.storage.history.sieve` is the reference.
-A function that returns None has declined its input and has changed nothing. The caller then runs the
-reference, which gives the result or the error.
+Callers read `compiled_sieve.codec` at each use. `streamlog.storage.history.sieve` has the Python
+equivalents. A function that returns None cannot handle its input and has changed nothing. The
+caller then runs the Python code, which gives the result or the error.
 
-Each function handles the first of `frames`, up to the one that reaches `bytes_max` uncompressed
-bytes. It calls `decompress` for each compressed frame, and does the rest without the interpreter's
-lock.
+Each function handles the leading frames in `frames`, up to the one that reaches `bytes_max`
+uncompressed bytes. It calls `decompress` for each compressed frame, and does the rest without the
+interpreter's lock.
 """
 
 from __future__ import annotations
@@ -20,11 +20,15 @@ from streamlog.extensions.loading import load_extension
 Decompress = Callable[[bytes, int], bytes | None]
 """Returns the decompressed payload of the frame at a position, or None if it is malformed."""
 RewritePiece = tuple[int, int, bool, int, tuple[bytes, int, int, bool, int]]
-"""A batch that is to be copied, or consecutive survivors that go into the same merged batch.
+"""One output step of the log cleaner: copy a batch, or add surviving records to a merged batch.
 
-The items are the position of its first frame, its first offset, whether the frames before that
-offset must be completed first, the term that those frames get, and the arguments of `_MergedBatch.add`.
-A copy has no records.
+The surviving records of one step are consecutive, and go into the same merged batch. The tuple has:
+
+- the byte position of the step's first input frame,
+- the step's first offset,
+- whether the output frames before that offset must be completed first,
+- the Raft term that those frames get,
+- the arguments of `_MergedBatch.add`, which hold no records if the batch is to be copied.
 """
 
 
@@ -39,12 +43,17 @@ class KeyTable(Protocol):
     def end_of(self, key: bytes, /) -> int:
         """Return the offset after the key's latest record, or 0 if the key is unknown."""
 
-    def touch(self, begin: int, size: int, /) -> None:
+    def touch(self, start_byte: int, size_bytes: int, /) -> None:
         """Make the operating system allocate this byte range of an empty table's memory now."""
 
 
 CompiledRules = tuple[int, KeyTable | None, int, tuple[tuple[int, bytes, bytes], ...]]
-"""The fields of `Rules`. An erasure is its offset, its salt, and its sorted and joined digests."""
+"""The log cleaner's `Rules` for removing records, as a plain tuple for the C extension.
+
+It has the partition's start offset, the latest offset of each key, the offset below which
+tombstones are removed, and the erasures of keys. Each erasure is the offset below which it applies,
+its salt, and the sorted and joined digests of its keys.
+"""
 
 
 class SieveCodec(Protocol):
@@ -66,9 +75,10 @@ class SieveCodec(Protocol):
         end: int,
         /,
     ) -> int | None:
-        """Add the frames' keys to the table, like `KeyMap.add`, and return the offset reached.
+        """Record the latest offset of each record key in `table`, and return the offset reached.
 
-        Return None if the first batch might make the table exceed `capacity`.
+        This is the C version of `KeyMap.add`. Return None if the first batch might make the table exceed
+        `capacity`.
         """
 
     def count_removed(
@@ -96,7 +106,7 @@ class SieveCodec(Protocol):
         """
 
     def KeyTable(self, slots: int, secret: bytes, /) -> KeyTable:  # noqa: N802 - it is a class
-        """Return an empty key table with this many slots.
+        """Return an empty hash table from record keys to their latest offsets, with `slots` hash slots.
 
         The table raises OverflowError when a new key would fill its last free slot.
         """

@@ -14,7 +14,7 @@ from typing import Any, Final
 DISABLE_VARIABLE: Final = "STREAMLOG_NO_EXTENSIONS"
 
 
-def load_extension(name: str, folder: Path) -> tuple[Any, str]:
+def load_extension(module_name: str, folder: Path) -> tuple[Any, str]:
     """Import a C extension, and return (module, ""), or (None, the reason why it cannot be used).
 
     `folder` holds the extension's C sources. A build that was made from other sources is not used.
@@ -22,7 +22,7 @@ def load_extension(name: str, folder: Path) -> tuple[Any, str]:
     if os.environ.get(DISABLE_VARIABLE, "") not in ("", "0"):
         return None, f"{DISABLE_VARIABLE} is set"
     try:
-        module = import_module(name)
+        module = import_module(module_name)
     except ModuleNotFoundError:
         return None, "not built; install again with a C compiler and Python's headers"
     except ImportError as error:

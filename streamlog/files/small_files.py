@@ -19,7 +19,7 @@ from typing import BinaryIO, Final
 
 BYTES_MAX: Final = 4 * 1024 * 1024
 ENCODING_PROBE_BYTES: Final = 4
-"""The number of bytes that `detect_encoding` needs."""
+"""The number of bytes from the start of a file that `detect_encoding` needs."""
 QUOTES: Final = "\"'\u201c\u201d\u201e\u2018\u2019"
 """Straight quotes, and the curly ones that word processors put in their place."""
 
@@ -50,11 +50,11 @@ class UnusableFile(ValueError):
     The message lacks the file's name, which `message_for` puts in front.
     """
 
-    def message_for(self, name: object) -> str:
+    def message_for(self, file_name: object) -> str:
         """Return the complete error message for the file with this name."""
         if isinstance(self.__cause__, OSError):
-            return f"cannot read {name}: {self.__cause__.strerror}"
-        return f"{name} {self}"
+            return f"cannot read {file_name}: {self.__cause__.strerror}"
+        return f"{file_name} {self}"
 
 
 def read_bytes(path: Path, *, bytes_max: int = BYTES_MAX, pipe: bool = False) -> tuple[bytes, int]:
@@ -87,15 +87,17 @@ def read_stream(file: BinaryIO, *, bytes_max: int = BYTES_MAX) -> bytes:
     return content
 
 
-def detect_encoding(head: bytes) -> tuple[str | None, int]:
+def detect_encoding(first_bytes: bytes) -> tuple[str | None, int]:
     """Return the encoding that the first bytes of a file show, and the size of its byte-order mark.
 
     The encoding is None when the bytes show none. The size is 0 for a file without a mark.
     """
-    for mark, encoding in _BYTE_ORDER_MARKS:
-        if head.startswith(mark):
-            return encoding, len(mark)
-    return next((encoding for form, encoding in _UTF16_WITHOUT_MARK if form.match(head)), None), 0
+    for byte_order_mark, encoding in _BYTE_ORDER_MARKS:
+        if first_bytes.startswith(byte_order_mark):
+            return encoding, len(byte_order_mark)
+    return next(
+        (encoding for pattern, encoding in _UTF16_WITHOUT_MARK if pattern.match(first_bytes)), None
+    ), 0
 
 
 def decode_text(content: bytes, *, fallback: str | None = None) -> str:
@@ -115,9 +117,9 @@ def decode_text(content: bytes, *, fallback: str | None = None) -> str:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
         if fallback is None or encoding != "utf-8":
-            line = content[: error.start].decode(encoding).count("\n") + 1
+            line_number = content[: error.start].decode(encoding).count("\n") + 1
             raise UnusableFile(
-                f"is not text in {encoding.upper()} (line {line}); save it as UTF-8"
+                f"is not text in {encoding.upper()} (line {line_number}); save it as UTF-8"
             ) from None
         text = content.removeprefix(codecs.BOM_UTF8).decode(fallback)
     if text.lstrip("\ufeff").startswith("{\\rtf"):
@@ -195,9 +197,9 @@ def normalize_pem(content: bytes, *, opened_by_name: bool = False) -> bytes:
             cause = "is indented or has lost its line breaks; -----BEGIN needs a line of its own"
         raise UnusableFile(f"cannot be read by OpenSSL because it {cause}")
     blocks = []
-    for begin, _, body, end in _PEM_BLOCK.findall(text):
-        digits = "".join(re.sub(r"\\[rn]", "", body).split())
-        blocks += [begin, *re.findall(".{1,64}", digits), end]
+    for begin_line, _, body, end_line in _PEM_BLOCK.findall(text):
+        base64_text = "".join(re.sub(r"\\[rn]", "", body).split())
+        blocks += [begin_line, *re.findall(".{1,64}", base64_text), end_line]
     # A block that is cut off or has headers (an encrypted key) must reach the caller's parser.
     is_complete = text.count("-----BEGIN ") == len(_PEM_BLOCK.findall(text))
     return ("\n".join(blocks) + "\n" if is_complete else text).encode()

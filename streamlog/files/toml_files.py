@@ -32,7 +32,10 @@ _COMMON_MISTAKES: Final = (
     (r"=\s*(True|False|TRUE|FALSE)\s*(#.*)?$", "write true and false in lower case"),
     (r"""=\s*[^\s"'\[{]""", 'put a value that is not a plain number in quotes, as in key = "10s"'),
 )
-"""Patterns for the line that the parser refused, each with its advice. The first match counts."""
+"""Pairs of a regular expression and advice, for the line of a TOML file that the parser refused.
+
+The advice of the first expression that matches is added to the error message.
+"""
 
 
 def read_toml(path: Path) -> dict[str, Any]:
@@ -56,9 +59,11 @@ def _repair_quotes_or_space(match: re.Match[str]) -> str:
     return match["kept"] or " "
 
 
-def _advice_for_error(message: str, text: str) -> str:
-    if "overwrite a value" in message:
+def _advice_for_error(error_message: str, text: str) -> str:
+    if "overwrite a value" in error_message:
         return "; a key is there twice, or a [table] has the name of a key"
-    number = re.search(r"at line (\d+)", message)
-    line = text.split("\n")[int(number[1]) - 1 if number else -1]
-    return next((f"; {advice}" for form, advice in _COMMON_MISTAKES if re.search(form, line)), "")
+    line_number_match = re.search(r"at line (\d+)", error_message)
+    line = text.split("\n")[int(line_number_match[1]) - 1 if line_number_match else -1]
+    return next(
+        (f"; {advice}" for pattern, advice in _COMMON_MISTAKES if re.search(pattern, line)), ""
+    )

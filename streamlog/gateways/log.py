@@ -18,9 +18,15 @@ from streamlog.model.redaction import redact_and_truncate
 
 FLUSH_INTERVAL_S: Final = 60.0
 SOURCES_MAX: Final = 100
-"""The number of sources for each kind of event in a minute. Further sources are counted together."""
+"""The most sources (addresses, users or topics) that are logged separately per event in one minute.
+
+The events of further sources are counted together.
+"""
 LINES_PER_SOURCE_MAX: Final = 10
-"""The number of different lines for each source in a minute. Further ones are only counted."""
+"""The most different log lines per event and source (an address, user or topic) in one minute.
+
+Further lines are only counted.
+"""
 TEXT_CHARACTERS_MAX: Final = 300
 
 _Fields = tuple[tuple[str, str], ...]
@@ -41,18 +47,18 @@ class GatewayLog:
         if source not in counts_by_source and len(counts_by_source) >= SOURCES_MAX:
             counts_by_source.setdefault("", Counter())[()] += 1
             return
-        counts = counts_by_source.setdefault(source, Counter())
+        counts_by_fields = counts_by_source.setdefault(source, Counter())
         fields = tuple(
             (name, redact_and_truncate(value, TEXT_CHARACTERS_MAX))
             for name, value in values.items()
             if value
         )
-        if fields in counts:
-            counts[fields] += 1
-        elif len(counts) >= LINES_PER_SOURCE_MAX:
-            counts[(("source", source),)] += 1
+        if fields in counts_by_fields:
+            counts_by_fields[fields] += 1
+        elif len(counts_by_fields) >= LINES_PER_SOURCE_MAX:
+            counts_by_fields[(("source", source),)] += 1
         else:
-            counts[fields] = 0
+            counts_by_fields[fields] = 0
             _write_event(event, fields)
 
     def flush(self) -> None:
@@ -78,7 +84,8 @@ class GatewayLog:
 
 
 def _write_event(event: str, fields: _Fields, **extra_fields: int) -> None:
-    time = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+    timestamp = datetime.now(UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
     print(
-        json.dumps({"time": time, "event": event, **dict(fields), **extra_fields}), file=sys.stderr
+        json.dumps({"time": timestamp, "event": event, **dict(fields), **extra_fields}),
+        file=sys.stderr,
     )

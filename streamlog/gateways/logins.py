@@ -50,7 +50,7 @@ class LoginCache(Generic[ClientT]):
 
     def __init__(self, connect: Callable[[str], ClientT]) -> None:
         self._connect = connect
-        self._logins: dict[bytes, GatewayLogin[ClientT]] = {}
+        self._logins_by_credential_hash: dict[bytes, GatewayLogin[ClientT]] = {}
         """The logins by the hash of their credential, with the least recently used first."""
         self._login_attempt_limit = SharedLimit(NEW_LOGINS_MAX)
 
@@ -62,29 +62,41 @@ class LoginCache(Generic[ClientT]):
 
         Raises TooManyLogins or ClientError.
         """
-        key = hashlib.sha256(credential.encode()).digest()
-        login = self._logins.pop(key, None) or await self._log_in(credential, address)
+        credential_hash = hashlib.sha256(credential.encode()).digest()
+        login = self._logins_by_credential_hash.pop(credential_hash, None) or await self._log_in(
+            credential, address
+        )
         login.active_requests += 1
         try:
-            self._logins.setdefault(key, login)  # Another request may have logged in meanwhile.
-            if len(self._logins) > CLIENTS_MAX:
-                evicted_login = self._logins.pop(next(iter(self._logins)))
+            self._logins_by_credential_hash.setdefault(
+                credential_hash, login
+            )  # Another request may have logged in meanwhile.
+            if len(self._logins_by_credential_hash) > CLIENTS_MAX:
+                evicted_login = self._logins_by_credential_hash.pop(
+                    next(iter(self._logins_by_credential_hash))
+                )
                 if not evicted_login.active_requests:
                     await evicted_login.close()
             yield login
         except ClientError as error:
-            if is_refused_login(error) and self._logins.get(key) is login:
-                del self._logins[key]
+            if (
+                is_refused_login(error)
+                and self._logins_by_credential_hash.get(credential_hash) is login
+            ):
+                del self._logins_by_credential_hash[credential_hash]
             raise
         finally:
             login.active_requests -= 1
-            if not login.active_requests and self._logins.get(key) is not login:
+            if (
+                not login.active_requests
+                and self._logins_by_credential_hash.get(credential_hash) is not login
+            ):
                 await login.close()
 
     async def aclose(self) -> None:
         """Close all connections."""
-        while self._logins:
-            await self._logins.popitem()[1].close()
+        while self._logins_by_credential_hash:
+            await self._logins_by_credential_hash.popitem()[1].close()
 
     async def _log_in(self, credential: str, address: str) -> GatewayLogin[ClientT]:
         if not self._login_attempt_limit.may_take(address):

@@ -1,6 +1,8 @@
 """Logs one event when a problem in a consumer group begins, and one when it ends.
 
-Invariant: a round raises at most ALARMS_PER_ROUND_MAX alarms. Later rounds raise the rest if they
+The problems are stalled members and partitions without an owner, and are checked periodically.
+
+Invariant: one check raises at most ALARMS_PER_ROUND_MAX alarms. Later checks raise the rest if they
 persist.
 """
 
@@ -22,13 +24,19 @@ class GroupAlarms:
     """Logs when members stall or partitions stay unowned, once at the start and once at the end."""
 
     def __init__(self, name_of: Callable[[TopicPartition], str]) -> None:
-        """Take `name_of`, a function that returns a partition's name for log messages."""
+        """Create the alarms, with none raised yet.
+
+        `name_of` is a function that returns a partition's name for log messages.
+        """
         self._partition_name_of = name_of
         self._stalled_members: dict[tuple[GroupName, MemberId], None] = {}
         self._groups_with_unowned_partitions: dict[GroupName, None] = {}
 
     def update(self, survey: GroupSurvey) -> None:
-        """Log the alarms that have begun or ended since the previous survey."""
+        """Log the alarms that have begun or ended since the previous call.
+
+        `survey` is a snapshot of the groups, with their stalled members and unowned partitions.
+        """
         self._log_ended_alarms(survey)
         remaining_alarm_count = ALARMS_PER_ROUND_MAX
         for (group, member_id), idle_ms in survey.stalled.items():
@@ -46,18 +54,19 @@ class GroupAlarms:
                 self._log_unowned_partitions(group, partitions)
 
     def _log_unowned_partitions(
-        self, group: GroupName, partitions: Mapping[TopicPartition, float]
+        self, group: GroupName, unowned_ms_by_partition: Mapping[TopicPartition, float]
     ) -> None:
         longest_unowned_partition = max(
-            partitions, key=lambda partition: (partitions[partition], partition)
+            unowned_ms_by_partition,
+            key=lambda partition: (unowned_ms_by_partition[partition], partition),
         )
         _log.warning(
             "group_partitions_unowned",
             extra={
                 "group": group,
-                "partitions": len(partitions),
+                "partitions": len(unowned_ms_by_partition),
                 "longest": self._partition_name_of(longest_unowned_partition),
-                "unowned_ms": int(partitions[longest_unowned_partition]),
+                "unowned_ms": int(unowned_ms_by_partition[longest_unowned_partition]),
             },
         )
 

@@ -47,18 +47,20 @@ class TopicCatalogCache:
         version = int(self._view.metadata_offset)
         if state is None:
             return self._catalog
-        next_serial = PartitionSerial(state.next_group_id)
-        if self._seen_change_count != (changes := self._view.topic_changes).change_count:
-            changed_topic_ids = changes.changed_since(self._seen_change_count)
-            self._seen_change_count = changes.change_count
+        next_partition_serial = PartitionSerial(state.next_group_id)
+        if self._seen_change_count != (topic_changes := self._view.topic_changes).change_count:
+            changed_topic_ids = topic_changes.changed_since(self._seen_change_count)
+            self._seen_change_count = topic_changes.change_count
             topic_ids = (
                 {*self._catalog.by_id, *state.topics}
                 if changed_topic_ids is None
                 else changed_topic_ids
             )
             self._catalog = self._with_topics_updated(state.topics, map(TopicId, sorted(topic_ids)))
-        if (self._catalog.version, self._catalog.next_serial) != (version, next_serial):
-            self._catalog = replace(self._catalog, version=version, next_serial=next_serial)
+        if (self._catalog.version, self._catalog.next_serial) != (version, next_partition_serial):
+            self._catalog = replace(
+                self._catalog, version=version, next_serial=next_partition_serial
+            )
         return self._catalog
 
     def _with_topics_updated(
@@ -70,24 +72,27 @@ class TopicCatalogCache:
         gives up its name before a newer topic takes it.
         """
         catalog = self._catalog
-        views = {topic_id: _to_topic_view(topics.get(topic_id)) for topic_id in topic_ids}
+        topic_views = {topic_id: _to_topic_view(topics.get(topic_id)) for topic_id in topic_ids}
         changed_views = {
             topic_id: view
-            for topic_id, view in views.items()
+            for topic_id, view in topic_views.items()
             if view != catalog.by_id.get(topic_id)
         }
         if not changed_views:
             return catalog
-        by_name = dict(catalog.by_name)
-        by_id = dict(catalog.by_id)
-        serials = dict(catalog.serials)
+        views_by_name = dict(catalog.by_name)
+        views_by_id = dict(catalog.by_id)
+        partition_serials_by_topic = dict(catalog.serials)
         for topic_id, view in changed_views.items():
             if view is None:
-                del by_name[by_id.pop(topic_id).name], serials[topic_id]
+                del (
+                    views_by_name[views_by_id.pop(topic_id).name],
+                    partition_serials_by_topic[topic_id],
+                )
             else:
-                by_name[view.name] = by_id[topic_id] = view
-                serials[topic_id] = _partition_creation_serials(topics[topic_id])
-        return TopicCatalog(0, by_name, by_id, serials)
+                views_by_name[view.name] = views_by_id[topic_id] = view
+                partition_serials_by_topic[topic_id] = _partition_creation_serials(topics[topic_id])
+        return TopicCatalog(0, views_by_name, views_by_id, partition_serials_by_topic)
 
     async def wait_for_change(self, old_catalog: TopicCatalog) -> TopicCatalog:
         """Wait until the topics differ from those of `old_catalog`, and return the new catalog."""

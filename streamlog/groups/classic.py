@@ -67,8 +67,10 @@ async def commit(coordinator: GroupCoordinator, command: ClassicCommit) -> None:
 async def _wait_for_group_change(
     coordinator: GroupCoordinator, caller: ClassicCaller, group: Group
 ) -> None:
-    session_ms = group.members[caller.member_id].info.session_timeout_ms
-    await coordinator.leader_state().classic_waiters.wait_for_change(caller.group, session_ms / 3)
+    session_timeout_ms = group.members[caller.member_id].info.session_timeout_ms
+    await coordinator.leader_state().classic_waiters.wait_for_change(
+        caller.group, session_timeout_ms / 3
+    )
     _renew_session(coordinator, caller)
 
 

@@ -1,4 +1,8 @@
-"""Holds a leading coordinator's in-memory state for classic groups. A new leader starts empty."""
+"""Holds a coordinator's in-memory state for the groups that use Kafka's classic group protocol.
+
+The state is the waiting JoinGroup and SyncGroup requests, and the member ids that were issued but
+not used yet. A new leader starts without any.
+"""
 
 from __future__ import annotations
 

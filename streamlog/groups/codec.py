@@ -95,22 +95,22 @@ def offset_to_proto(
 
 
 def assignment_to_proto(
-    assignment: MemberAssignment, info: MemberInfo, names: Mapping[int, str]
+    assignment: MemberAssignment, member_info: MemberInfo, topic_names_by_id: Mapping[int, str]
 ) -> pb.MemberAssignment:
-    """Convert a member's partition assignment to protobuf. `names` maps topic ids to topic names."""
+    """Convert a member's partition assignment to protobuf. `topic_names_by_id` maps topic ids to topic names."""
     message = pb.MemberAssignment(
         member_epoch=assignment.member_epoch,
         group_epoch=assignment.group_epoch,
         revoking=partitions_to_proto(assignment.revoking),
-        session_timeout_ms=info.session_timeout_ms,
-        heartbeat_interval_ms=heartbeat_interval_ms(info.session_timeout_ms),
+        session_timeout_ms=member_info.session_timeout_ms,
+        heartbeat_interval_ms=heartbeat_interval_ms(member_info.session_timeout_ms),
     )
-    for partition, epoch, commit, from_start in assignment.assigned:
+    for partition, grant_epoch, commit, from_start in assignment.assigned:
         message.assigned.add(
             topic_id=partition.topic_id,
-            topic=names.get(partition.topic_id, ""),
+            topic=topic_names_by_id.get(partition.topic_id, ""),
             partition=partition.partition,
-            grant_epoch=epoch,
+            grant_epoch=grant_epoch,
             committed=None
             if commit is None
             else offset_to_proto(partition, commit, metadata=False),

@@ -99,34 +99,36 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
         If the group is new, `user` becomes its creator.
         """
-        lead = self.leader_state()
-        await self._execute_join(lead, name, info, epoch, user)
-        if self._leader_state is not lead:
+        leader_state = self.leader_state()
+        await self._execute_join(leader_state, name, info, epoch, user)
+        if self._leader_state is not leader_state:
             raise self.not_leader_error()
-        return lead.open_session(name, info.member_id)
+        return leader_state.open_session(name, info.member_id)
 
-    async def update_member(self, session: MemberSession, info: MemberInfo, epoch: Epoch) -> None:
+    async def update_member(
+        self, session: MemberSession, member_info: MemberInfo, epoch: Epoch
+    ) -> None:
         """Update the subscription and the settings of a connected member."""
-        lead = self._leader_state_for_session(session)
-        lead.record_contact(session)
-        await self._execute_join(lead, session.group, info, epoch)
+        leader_state = self._leader_state_for_session(session)
+        leader_state.record_contact(session)
+        await self._execute_join(leader_state, session.group, member_info, epoch)
         session.mark_assignment_due()
 
     async def _execute_join(
         self,
-        lead: GroupLeaderState,
-        name: GroupName,
-        info: MemberInfo,
+        leader_state: GroupLeaderState,
+        group_name: GroupName,
+        member_info: MemberInfo,
         epoch: Epoch,
         user: str = "",
     ) -> None:
         catalog = self._topic_catalog_cache.current()
-        with lead.track_join(name, info) as is_instance_connected:
+        with leader_state.track_join(group_name, member_info) as is_instance_connected:
             now_ms = self._clock.wall_ms()
             await self._execute(
                 Join(
-                    name,
-                    info,
+                    group_name,
+                    member_info,
                     catalog,
                     now_ms,
                     epoch,
@@ -134,21 +136,21 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
                     user=user,
                 )
             )
-        self.refresh_topics_if_changed(name, catalog)
+        self.refresh_topics_if_changed(group_name, catalog)
 
     async def poll(self, command: PollingHeartbeat) -> PollResult:
         """Handle a heartbeat of a Kafka KIP-848 consumer, and return its assignment.
 
         Such a consumer cannot take over the instance id of a native member that is connected.
         """
-        lead = self.leader_state()
-        name = command.group
-        with lead.track_join(name, command.member) as is_instance_connected:
+        leader_state = self.leader_state()
+        group_name = command.group
+        with leader_state.track_join(group_name, command.member) as is_instance_connected:
             response = await self._execute(
                 replace(command, is_instance_connected=is_instance_connected)
             )
-        lead.record_kafka_member_contact(name, command.member.member_id)
-        self.refresh_topics_if_changed(name, command.catalog)
+        leader_state.record_kafka_member_contact(group_name, command.member.member_id)
+        self.refresh_topics_if_changed(group_name, command.catalog)
         return cast("PollResult", response)
 
     def on_disconnected(self, session: MemberSession) -> None:
@@ -162,14 +164,14 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
     ) -> queries.HeartbeatResult:
         """Renew the member's session, and resend its assignment if it has missed the latest one."""
         self._leader_state_for_session(session).record_contact(session, handled_count)
-        answer = await self.read(
+        heartbeat_result = await self.read(
             lambda state: queries.check_heartbeat(
                 state, session.group, session.member_id, epoch, assigned_count
             )
         )
-        if not answer.is_up_to_date:
+        if not heartbeat_result.is_up_to_date:
             session.mark_assignment_due()
-        return answer
+        return heartbeat_result
 
     async def acknowledge_revocation(
         self, session: MemberSession, epoch: Epoch, revoked_partitions: Sequence[TopicPartition]
@@ -187,9 +189,9 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         self, session: MemberSession, epoch: Epoch, offsets: Sequence[OffsetToCommit]
     ) -> None:
         """Store the member's offsets, and return once they are committed."""
-        lead = self._leader_state_for_session(session)
-        lead.record_contact(session)
-        await lead.commits.add(
+        leader_state = self._leader_state_for_session(session)
+        leader_state.record_contact(session)
+        await leader_state.commits.add(
             CommitOffsets(
                 session.group, session.member_id, epoch, tuple(offsets), self._clock.wall_ms()
             )
@@ -197,9 +199,9 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
 
     async def leave(self, session: MemberSession) -> None:
         """Remove the member from its group, and return once that is committed."""
-        lead = self._leader_state_for_session(session)
+        leader_state = self._leader_state_for_session(session)
         # Disconnect first, so that the stream ends normally instead of with UNKNOWN_MEMBER.
-        lead.on_disconnected(session)
+        leader_state.on_disconnected(session)
         await self._execute(Leave(session.group, session.member_id, self._clock.wall_ms()))
 
     def assignment_to_send(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
@@ -210,11 +212,11 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         """
         assignment = queries.current_assignment(self.state, session.group, session.member_id)
         group = self.state.groups[session.group]
-        if unstable_partitions := group.partitions_in_open_transactions():
+        if partitions_in_open_transactions := group.partitions_in_open_transactions():
             ready_grants = tuple(
                 grant
                 for grant in assignment.assigned
-                if grant.partition not in unstable_partitions
+                if grant.partition not in partitions_in_open_transactions
                 or (*grant.partition, grant.epoch) in session.grants
             )
             if len(ready_grants) < len(assignment.assigned) and self._leader_state is not None:
@@ -287,7 +289,7 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         """
         catalog = self._topic_catalog_cache.current()
         try:
-            commits, from_start, group = await self.read(
+            commits, partitions_to_read_from_start, group = await self.read(
                 lambda state: (
                     queries.committed_offsets(state, name, partitions),
                     queries.partitions_to_read_from_start(state, name, partitions or (), catalog),
@@ -298,14 +300,18 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
             if error.reason is GroupReason.UNKNOWN_GROUP:
                 return {}, ()
             raise
-        unstable = group.partitions_in_open_transactions() if stable else frozenset()
-        if unstable and (partitions is None or not unstable.isdisjoint(partitions)):
+        partitions_in_open_transactions = (
+            group.partitions_in_open_transactions() if stable else frozenset()
+        )
+        if partitions_in_open_transactions and (
+            partitions is None or not partitions_in_open_transactions.isdisjoint(partitions)
+        ):
             raise StreamlogError(
                 Reason.CONCURRENT_TRANSACTIONS,
                 f"an open transaction may still change the offsets of group {name}; try again",
                 retry_after_ms=20,
             )
-        return commits, from_start
+        return commits, partitions_to_read_from_start
 
     async def list_groups(self) -> tuple[queries.GroupListing, ...]:
         """Return all groups, sorted by name."""
@@ -364,23 +370,29 @@ class GroupCoordinator(PartitionCoordinator[CoordinatorState, Command, Record, G
         group = self.state.groups.get(name)
         if self._leader_state is None or group is None:
             return ()
-        now = self._settings.current
-        bounds = AlarmThresholds(now.groups_alarm_no_progress_ms, now.groups_alarm_unowned_ms)
-        return self._leader_state.findings(group, bounds)
+        current_settings = self._settings.current
+        thresholds = AlarmThresholds(
+            current_settings.groups_alarm_no_progress_ms, current_settings.groups_alarm_unowned_ms
+        )
+        return self._leader_state.findings(group, thresholds)
 
     def alarms(self) -> tuple[list[StalledMember], list[UnownedPartition]]:
         """Return the stalled members and unowned partitions that exceed the alarm settings.
 
         Each comes with its duration in milliseconds. Only the leader returns any.
         """
-        now = self._settings.current
+        current_settings = self._settings.current
         if self._leader_state is None:
             return [], []
-        stalled_ms = now.groups_alarm_no_progress_ms
-        unowned_ms = now.groups_alarm_unowned_ms
+        stalled_threshold_ms = current_settings.groups_alarm_no_progress_ms
+        unowned_threshold_ms = current_settings.groups_alarm_unowned_ms
         return (
-            self._leader_state.stalled_members(stalled_ms) if stalled_ms else [],
-            self._leader_state.unowned_partitions(unowned_ms) if unowned_ms else [],
+            self._leader_state.stalled_members(stalled_threshold_ms)
+            if stalled_threshold_ms
+            else [],
+            self._leader_state.unowned_partitions(unowned_threshold_ms)
+            if unowned_threshold_ms
+            else [],
         )
 
     async def expire_offsets(self, retention_ms: int, now_ms: int) -> None:

@@ -45,19 +45,21 @@ class Finding:
 
 
 def find_group_problems(
-    group: Group, deadlines: MemberDeadlines, now_ms: float, bounds: AlarmThresholds
+    group: Group, deadlines: MemberDeadlines, now_ms: float, thresholds: AlarmThresholds
 ) -> tuple[Finding, ...]:
     """Return a group's stalled members, unowned partitions and missing topics, up to FINDINGS_MAX.
 
     `now_ms` must be on the same monotonic clock as `deadlines`.
     """
-    return tuple(islice(_iterate_group_problems(group, deadlines, now_ms, bounds), FINDINGS_MAX))
+    return tuple(
+        islice(_iterate_group_problems(group, deadlines, now_ms, thresholds), FINDINGS_MAX)
+    )
 
 
 def _iterate_group_problems(
     group: Group, deadlines: MemberDeadlines, now_ms: float, thresholds: AlarmThresholds
 ) -> Iterator[Finding]:
-    existing_topics = {view.name: None for view in group.topics.values()}
+    existing_topics = {topic_view.name: None for topic_view in group.topics.values()}
     for member in group.members_in_join_order():
         member_id = member.info.member_id
         inactivity = deadlines.inactivity_of(group.name, member_id, now_ms)
@@ -81,10 +83,10 @@ def _iterate_group_problems(
     for partition, unowned_ms in deadlines.unowned_durations_ms(group.name, now_ms).items():
         if unowned_ms >= thresholds.unowned_ms:
             view = group.topics.get(partition.topic_id)
-            name = view.name if view is not None else f"topic {partition.topic_id}"
+            topic_name = view.name if view is not None else f"topic {partition.topic_id}"
             yield Finding(
                 PARTITION_UNOWNED,
                 int(unowned_ms),
                 partition=partition,
-                detail=f"{name}/{partition.partition} is subscribed to but has no owner",
+                detail=f"{topic_name}/{partition.partition} is subscribed to but has no owner",
             )

@@ -10,8 +10,8 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Final, NamedTuple
 
-HELD_RANGES_MAX: Final = 32
-"""The number of entries that are kept for one member."""
+IN_PROGRESS_RANGES_MAX: Final = 32
+"""The most offset ranges that are kept from one member's report of the records it is working on."""
 
 
 class InProgressOffsetRange(NamedTuple):
@@ -37,7 +37,7 @@ class InProgressRecordsTracker:
         """
         self._first_reported_ms = {
             offset_range: self._first_reported_ms.get(offset_range, now_ms)
-            for offset_range in islice(in_progress_ranges, HELD_RANGES_MAX)
+            for offset_range in islice(in_progress_ranges, IN_PROGRESS_RANGES_MAX)
         }
         self._last_report_ms = now_ms
 

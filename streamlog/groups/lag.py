@@ -22,9 +22,12 @@ from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.v1 import log_service_pb2 as log
 
 QUERIES_PER_CALL: Final = 100
-"""The queries per call, which keep a leader's event loop busy for a few milliseconds at most."""
+"""The most offset queries in one call to a partition leader, when measuring consumer lag.
+
+This many keep the leader's event loop busy for a few milliseconds at most.
+"""
 POSITIONS_PER_YIELD: Final = 1_000
-"""The number of positions to process before yielding to the event loop."""
+"""The number of committed offsets to process before yielding to the event loop."""
 CONCURRENT_NODES_MAX: Final = 8
 
 PartitionOffsetKey = tuple[int, int, int]
@@ -35,7 +38,7 @@ class UnreadBacklog(NamedTuple):
     """The part of a partition that a consumer group has not read yet."""
 
     records: int
-    """Offsets from the oldest unread record to the committed end."""
+    """The consumer lag in offsets, from the oldest unread record to the partition's high watermark."""
     timestamp_ms: int | None
     """The timestamp of the oldest unread record, or None if there is none."""
 
@@ -55,13 +58,13 @@ class GroupLagReader:
         """
         keys_by_leader: dict[NodeId, list[PartitionOffsetKey]] = {}
         seen_keys: dict[PartitionOffsetKey, None] = {}
-        for count, position in enumerate(positions, start=1):
-            if count % POSITIONS_PER_YIELD == 0:
+        for visited_count, committed_offset in enumerate(positions, start=1):
+            if visited_count % POSITIONS_PER_YIELD == 0:
                 await asyncio.sleep(0)
-            offset_key = (*position.partition, position.offset)
+            offset_key = (*committed_offset.partition, committed_offset.offset)
             if offset_key not in seen_keys:
                 seen_keys[offset_key] = None
-                leader = self._calls.leader_of(position.partition)
+                leader = self._calls.leader_of(committed_offset.partition)
                 if leader is not None:
                     keys_by_leader.setdefault(leader, []).append(offset_key)
         backlogs_by_key: dict[PartitionOffsetKey, UnreadBacklog] = {}

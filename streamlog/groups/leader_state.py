@@ -69,10 +69,10 @@ class GroupLeaderState:
         commits: CommitBatcher,
         no_progress_ms: int,
     ) -> None:
-        """Give every member in `state` a full session timeout, starting now.
+        """Create the state for a new term as leader, and give every member a full session timeout from now.
 
-        If `no_progress_ms` is 0, no member expires for lack of progress. `execute` raises the
-        errors of the state machine runtime.
+        If `no_progress_ms` is 0, no member expires for lack of progress. `execute` runs a command on the
+        coordinator's state machine, and raises the errors of the state machine runtime.
         """
         self._execute_command = execute
         self._get_coordinator_state = now_state
@@ -82,7 +82,10 @@ class GroupLeaderState:
         self._sessions: dict[GroupName, dict[MemberId, MemberSession]] = {}
         self._joining_member_by_instance_id: dict[tuple[GroupName, InstanceId], MemberId] = {}
         self.sessions_blocked_by_transactions: dict[GroupName, dict[MemberSession, None]] = {}
-        """The sessions from which a grant is withheld, because a transaction has staged its offset."""
+        """By group, the sessions of the members that are not yet told of a newly assigned partition.
+
+        The partition is withheld while an open transaction may still change its committed offset.
+        """
         self.commits = commits
         self.classic_waiters = ClassicGroupWaiters()
         self._next_deadline_check_ms = float("inf")
@@ -96,17 +99,17 @@ class GroupLeaderState:
 
     # Applied records.
 
-    def on_groups_changed(self, names: Iterable[GroupName], state: CoordinatorState) -> None:
+    def on_groups_changed(self, group_names: Iterable[GroupName], state: CoordinatorState) -> None:
         """Update the timers, assignments and streams of groups that have changed."""
         now_ms = self._clock.monotonic_ms()
-        for name in names:
+        for name in group_names:
             group = state.groups.get(name)
             if not self._deadlines.update_group(name, group, now_ms):
                 continue  # A change such as a commit affects no other member.
             for session in list(self._sessions.get(name, {}).values()):
                 self._update_session(session, group)
-        next_ms = self._deadlines.next_deadline_ms()
-        if next_ms is not None and next_ms < self._next_deadline_check_ms:
+        next_deadline_ms = self._deadlines.next_deadline_ms()
+        if next_deadline_ms is not None and next_deadline_ms < self._next_deadline_check_ms:
             self._earlier_deadline_event.set()
 
     def _update_session(self, session: MemberSession, group: Group | None) -> None:
@@ -128,23 +131,23 @@ class GroupLeaderState:
         if not info.instance_id:
             yield False
             return
-        key = name, info.instance_id
+        group_and_instance_id = name, info.instance_id
         group = self._get_coordinator_state().groups.get(name)
-        holder = group.instances.get(info.instance_id) if group is not None else None
-        rivals = {
-            holder: self.is_connected(name, holder),
-            self._joining_member_by_instance_id.get(key): True,
+        current_member_id = group.instances.get(info.instance_id) if group is not None else None
+        is_active_by_member_id = {
+            current_member_id: self.is_connected(name, current_member_id),
+            self._joining_member_by_instance_id.get(group_and_instance_id): True,
         }
-        has_active_rival = any(
-            is_active and rival is not None and rival != info.member_id
-            for rival, is_active in rivals.items()
+        has_active_duplicate = any(
+            is_active and other_member_id is not None and other_member_id != info.member_id
+            for other_member_id, is_active in is_active_by_member_id.items()
         )
-        self._joining_member_by_instance_id.setdefault(key, info.member_id)
+        self._joining_member_by_instance_id.setdefault(group_and_instance_id, info.member_id)
         try:
-            yield has_active_rival
+            yield has_active_duplicate
         finally:
-            if self._joining_member_by_instance_id.get(key) == info.member_id:
-                del self._joining_member_by_instance_id[key]
+            if self._joining_member_by_instance_id.get(group_and_instance_id) == info.member_id:
+                del self._joining_member_by_instance_id[group_and_instance_id]
 
     def open_session(self, name: GroupName, member_id: MemberId) -> MemberSession:
         """Create the session of a member that has joined. Raises GroupError(UNKNOWN_MEMBER)."""
@@ -220,17 +223,17 @@ class GroupLeaderState:
         session = self._sessions.get(name, {}).get(member_id)
         return {} if session is None else session.records_in_progress.durations_ms()
 
-    def findings(self, group: Group, bounds: AlarmThresholds) -> tuple[Finding, ...]:
+    def findings(self, group: Group, thresholds: AlarmThresholds) -> tuple[Finding, ...]:
         """Return the group's stalled members, unowned partitions and missing topics."""
-        return find_group_problems(group, self._deadlines, self._clock.monotonic_ms(), bounds)
+        return find_group_problems(group, self._deadlines, self._clock.monotonic_ms(), thresholds)
 
-    def stalled_members(self, bound_ms: float) -> list[StalledMember]:
-        """Return the members that have made no progress for `bound_ms`, with the durations."""
-        return self._deadlines.stalled_members(self._clock.monotonic_ms(), bound_ms)
+    def stalled_members(self, threshold_ms: float) -> list[StalledMember]:
+        """Return the members that have made no progress for `threshold_ms`, with the durations."""
+        return self._deadlines.stalled_members(self._clock.monotonic_ms(), threshold_ms)
 
-    def unowned_partitions(self, bound_ms: float) -> list[UnownedPartition]:
-        """Return the partitions that have had no owner for `bound_ms`, with the durations."""
-        return self._deadlines.unowned_partitions(self._clock.monotonic_ms(), bound_ms)
+    def unowned_partitions(self, threshold_ms: float) -> list[UnownedPartition]:
+        """Return the partitions that have had no owner for `threshold_ms`, with the durations."""
+        return self._deadlines.unowned_partitions(self._clock.monotonic_ms(), threshold_ms)
 
     # Timers.
 

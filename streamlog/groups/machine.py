@@ -41,9 +41,9 @@ class GroupMachine:
     def encode(self, record: Record) -> bytes:
         return self._machine.encode(record)
 
-    def decode(self, data: bytes) -> Record:
+    def decode(self, record_bytes: bytes) -> Record:
         """Decode a record of the log. Raises UnreadableGroupState."""
-        return self._machine.decode(data)
+        return self._machine.decode(record_bytes)
 
     def snapshot(self, state: CoordinatorState) -> bytes:
         return self._machine.snapshot(state)

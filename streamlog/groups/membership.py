@@ -59,41 +59,44 @@ class MembershipService:
 
     async def serve(self, stream: ServerStream) -> None:
         """Handle one stream until either side ends it."""
-        streams = self._stream_limit
+        stream_limit = self._stream_limit
         user = stream.call.principal.user
-        if not streams.may_take(user):
+        if not stream_limit.may_take(user):
             raise to_call_failed(
                 StreamlogError(
                     Reason.OVERLOADED,
-                    f"this node serves {streams.used} of at most {STREAMS_MAX} members"
-                    + streams.describe_user_share(user),
+                    f"this node serves {stream_limit.used} of at most {STREAMS_MAX} members"
+                    + stream_limit.describe_user_share(user),
                     retry_after_ms=1_000,
                 )
             )
         try:
-            with streams.holding(user):
+            with stream_limit.holding(user):
                 await self._join_and_serve(stream)
         except StreamlogError as error:
             self._counters.count_error(METHOD_NAME, error.reason.name)
             raise to_call_failed(error) from error
 
     async def _join_and_serve(self, stream: ServerStream) -> None:
-        join = await _receive_first_join(stream)
-        if join is None:
+        join_request = await _receive_first_join(stream)
+        if join_request is None:
             return
-        coordinators = self._coordinator_routing.for_listener(stream.call.listener)
-        located_coordinator = await coordinators.find_coordinator(join.group)
-        info = member_info_from_proto(join, stream.call.peer)
+        coordinator_routing = self._coordinator_routing.for_listener(stream.call.listener)
+        located_coordinator = await coordinator_routing.find_coordinator(join_request.group)
+        member_info = member_info_from_proto(join_request, stream.call.peer)
         try:
             session = await located_coordinator.coordinator.join(
-                GroupName(join.group), info, Epoch(join.member_epoch), stream.call.principal.user
+                GroupName(join_request.group),
+                member_info,
+                Epoch(join_request.member_epoch),
+                stream.call.principal.user,
             )
         except Exception as error:
-            raise coordinators.translate_error(located_coordinator, error) from error
+            raise coordinator_routing.translate_error(located_coordinator, error) from error
         session.grants = {
-            (grant.topic_id, grant.partition, grant.grant_epoch) for grant in join.grants
+            (grant.topic_id, grant.partition, grant.grant_epoch) for grant in join_request.grants
         }
-        member_stream = _MemberStream(coordinators, located_coordinator, session, stream)
+        member_stream = _MemberStream(coordinator_routing, located_coordinator, session, stream)
         try:
             await run_duplex(
                 member_stream.read_requests(), member_stream.write_responses(), drain=True
@@ -106,14 +109,14 @@ async def _receive_first_join(stream: ServerStream) -> pb.MemberJoin | None:
     """Receive the initial join request, or return None if the client closes the stream first."""
     try:
         async with asyncio.timeout(JOIN_TIMEOUT_MS / 1_000):
-            data = await stream.receive()
+            request_bytes = await stream.receive()
     except TimeoutError:
         raise StreamlogError(
             Reason.INVALID_REQUEST, f"the member did not send join within {JOIN_TIMEOUT_MS} ms"
         ) from None
-    if data is None:
+    if request_bytes is None:
         return None
-    request = parse(pb.MemberRequest, data)
+    request = parse(pb.MemberRequest, request_bytes)
     if request.WhichOneof("request") != "join":
         raise StreamlogError(Reason.INVALID_REQUEST, "the first message of a member is not join")
     return request.join
@@ -136,11 +139,17 @@ class _MemberStream:
         self._stream = stream
         self._loop = asyncio.get_running_loop()
         self._write_timeout = asyncio.timeout(None)
-        """A timeout that `_check_send_deadline` expires, to interrupt a blocked send."""
+        """The timeout around the task that writes to the member's stream, which normally has no deadline.
+
+        `_check_send_deadline` makes it expire, to interrupt a send that is blocked.
+        """
         self._send_deadline_s: float | None = None
         """The deadline of the send in progress."""
         self._send_timer: asyncio.TimerHandle | None = None
-        """The timer that detects a blocked send. It keeps running after a send, so it serves many."""
+        """The timer that detects a blocked send to the member.
+
+        It is not cancelled when a send ends, so one timer covers many sends.
+        """
 
     # Requests from the member.
 
@@ -151,8 +160,11 @@ class _MemberStream:
         error.
         """
         try:
-            while not self._session.ended and (data := await self._stream.receive()) is not None:
-                if not await self._handle_request(parse(pb.MemberRequest, data)):
+            while (
+                not self._session.ended
+                and (request_bytes := await self._stream.receive()) is not None
+            ):
+                if not await self._handle_request(parse(pb.MemberRequest, request_bytes)):
                     break
         except (GroupError, ReplicationError, StreamlogError) as error:
             self._session.end(error)
@@ -279,27 +291,27 @@ class _MemberStream:
 
     def _encode_assignment(self) -> bytes:
         try:
-            assignment, info = self._coordinator.assignment_to_send(self._session)
+            assignment, member_info = self._coordinator.assignment_to_send(self._session)
         except GroupError as error:
             raise self._coordinator_routing.translate_error(
                 self._located_coordinator, error
             ) from error
-        names = self._coordinator.topic_names(self._session.group)
+        topic_names_by_id = self._coordinator.topic_names(self._session.group)
         return pb.MemberResponse(
-            assignment=assignment_to_proto(assignment, info, names)
+            assignment=assignment_to_proto(assignment, member_info, topic_names_by_id)
         ).SerializeToString()
 
     async def _send(self, message: bytes) -> None:
-        due_s = self._send_deadline_s = self._loop.time() + SEND_TIMEOUT_MS / 1_000
+        deadline_s = self._send_deadline_s = self._loop.time() + SEND_TIMEOUT_MS / 1_000
         if self._send_timer is None:
-            self._send_timer = self._loop.call_at(due_s, self._check_send_deadline, due_s)
+            self._send_timer = self._loop.call_at(deadline_s, self._check_send_deadline, deadline_s)
         await self._stream.send(message)
         self._send_deadline_s = None
 
     def _check_send_deadline(self, now_s: float) -> None:
-        if (due_s := self._send_deadline_s) is None:
+        if (deadline_s := self._send_deadline_s) is None:
             self._send_timer = None
-        elif due_s > now_s:
-            self._send_timer = self._loop.call_at(due_s, self._check_send_deadline, due_s)
+        elif deadline_s > now_s:
+            self._send_timer = self._loop.call_at(deadline_s, self._check_send_deadline, deadline_s)
         else:
             self._write_timeout.reschedule(now_s)

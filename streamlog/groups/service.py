@@ -99,13 +99,13 @@ class GroupService(CallerBoundService):
         self, request: pb.FindCoordinatorRequest
     ) -> pb.FindCoordinatorResponse:
         """Return the group's partition of `__consumer_offsets`, and its leader if that is known."""
-        _, number, group_id = await self._coordinators.locate(request.group)
-        leader = known_leader(self._host, self._node_id, group_id)
+        _, partition_number, raft_group_id = await self._coordinators.locate(request.group)
+        leader = known_leader(self._host, self._node_id, raft_group_id)
         address = None if leader is None else self._view.address_of(leader.node_id, self.listener)
         if leader is None or address is None:
-            return pb.FindCoordinatorResponse(partition=number)
+            return pb.FindCoordinatorResponse(partition=partition_number)
         return pb.FindCoordinatorResponse(
-            partition=number,
+            partition=partition_number,
             leader_node_id=leader.node_id,
             leader_address=address,
             leader_term=leader.term,
@@ -139,18 +139,22 @@ class GroupService(CallerBoundService):
                     "maximum": str(PARTITIONS_PER_REQUEST_MAX),
                 },
             )
-        commits_by_partition, from_start = await self._coordinators.call(
+        commits_by_partition, partitions_to_read_from_start = await self._coordinators.call(
             name,
             lambda coordinator: coordinator.committed_offsets(
                 name, requested_partitions or None, stable=request.require_stable
             ),
         )
-        allows = self.permit.allows
-        from_start = tuple(partition for partition in from_start if allows(partition.topic_id))
+        is_topic_permitted = self.permit.allows
+        partitions_to_read_from_start = tuple(
+            partition
+            for partition in partitions_to_read_from_start
+            if is_topic_permitted(partition.topic_id)
+        )
         permitted_commits = (
             partition_and_commit
             for partition_and_commit in commits_by_partition.items()
-            if allows(partition_and_commit[0].topic_id)
+            if is_topic_permitted(partition_and_commit[0].topic_id)
         )
         remaining_commits = sorted(
             partition_and_commit
@@ -163,7 +167,9 @@ class GroupService(CallerBoundService):
             next_page_token=_encode_page_token(page[-1][0])
             if len(remaining_commits) > page_size
             else "",
-            from_start=partitions_to_proto(from_start) if previous_page_end is None else (),
+            from_start=partitions_to_proto(partitions_to_read_from_start)
+            if previous_page_end is None
+            else (),
         )
 
     async def list_groups(self, request: pb.ListGroupsRequest) -> pb.ListGroupsResponse:

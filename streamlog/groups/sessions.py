@@ -26,10 +26,13 @@ class MemberSession:
         self.group = group
         self.member_id = member_id
         self.handled_count = -1
-        """The highest progress count that the member has reported."""
+        """The highest value that the member has reported of its progress counter, or -1 before any report.
+
+        The member increases the counter when it handles records, or finds none to handle.
+        """
         self.records_in_progress = InProgressRecordsTracker()
         self.grants: set[tuple[int, int, int]] = set()
-        """The topic id, partition and epoch of each grant that the member has received."""
+        """The partition assignments that the member has been sent, as (topic id, partition, grant epoch)."""
         self.ended = False
         self.end_error: Exception | None = None
         """The error that ended the session, or None after a normal end."""

@@ -45,11 +45,17 @@ class GroupSurvey:
     members: dict[GroupName, int] = field(default_factory=dict)
     """The number of members in each group."""
     stalled: dict[tuple[GroupName, MemberId], float] = field(default_factory=dict)
-    """The members that exceed the no-progress alarm, with the duration in milliseconds."""
+    """How many milliseconds each member has made no progress, by (group, member id).
+
+    It has only the members for which that time exceeds the alarm threshold.
+    """
     unowned: dict[GroupName, dict[TopicPartition, float]] = field(default_factory=dict)
-    """The partitions that exceed the unowned alarm, with the duration in milliseconds."""
+    """How many milliseconds each partition has had no owner, by group and partition.
+
+    It has only the partitions for which that time exceeds the alarm threshold.
+    """
     positions: list[GroupCommittedOffset] = field(default_factory=list)
-    """Up to POSITIONS_MAX committed offsets."""
+    """The committed offsets of the groups whose lag is to be measured, at most POSITIONS_MAX of them."""
     positions_left_out: int = 0
     """The number of committed offsets that did not fit into `positions`."""
 
@@ -76,12 +82,12 @@ async def take_group_survey(coordinators: Sequence[GroupCoordinator]) -> GroupSu
     return survey
 
 
-def _add_committed_offsets(survey: GroupSurvey, name: GroupName, group: Group) -> None:
+def _add_committed_offsets(survey: GroupSurvey, group_name: GroupName, group: Group) -> None:
     if len(survey.positions) + group.commit_count > POSITIONS_MAX:
         survey.positions_left_out += group.commit_count
         return  # Whole groups, so that the sums of the others are right.
     for topic_id, commits in group.commits.items():
-        for number, commit in commits.items():
+        for partition_number, commit in commits.items():
             if not commit.negative_offset:
-                partition = TopicPartition(topic_id, PartitionNumber(number))
-                survey.positions.append(GroupCommittedOffset(name, partition, commit.offset))
+                partition = TopicPartition(topic_id, PartitionNumber(partition_number))
+                survey.positions.append(GroupCommittedOffset(group_name, partition, commit.offset))

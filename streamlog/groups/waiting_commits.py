@@ -24,7 +24,10 @@ from streamlog.model.errors import StreamlogError
 
 WAITING_COMMITS_MAX: Final = 10_000
 COMMAND_SIZE_MAX: Final = 128 << 10
-"""The most characters of metadata in one command, unless its only commit has more."""
+"""The size limit of one batch of offset commits, unless its only commit is larger.
+
+Each offset counts as the characters of its metadata string plus `SIZE_PER_OFFSET`.
+"""
 SIZE_PER_OFFSET: Final = 64
 """How much each offset adds to the size of a command, in addition to its metadata."""
 
@@ -41,13 +44,15 @@ class CommitBatcher:
         not_leader: Callable[[], Exception],
         start: Callable[[Coroutine[object, object, None], str], object],
     ) -> None:
-        """Take `execute`, which commits one batch, and `start`, which starts a background task.
+        """Create the batcher for the current term of `group`, the coordinator's Raft replica.
 
-        That task may outlive this node's leadership, to learn the outcome of a commit in flight.
+        `execute` commits one batch, and `not_leader` builds the error for commits that were never
+        submitted. `start` starts a background task. That task may outlive this node's leadership, to learn
+        the outcome of a commit in flight.
         """
         self._leadership_lost_error = LeadershipLost(group.creation.group_id, group.term)
         self._execute = execute
-        self._not_leader = not_leader
+        self._make_not_leader_error = not_leader
         self._start_task = start
         self._loop = asyncio.get_running_loop()
         self._waiting: deque[_WaitingCommit] = deque()
@@ -60,12 +65,12 @@ class CommitBatcher:
         """
         if len(self._waiting) >= WAITING_COMMITS_MAX:
             raise Overloaded("queue of offset commits", len(self._waiting), WAITING_COMMITS_MAX)
-        answer: asyncio.Future[None] = self._loop.create_future()
-        self._waiting.append((commit, answer))
+        commit_future: asyncio.Future[None] = self._loop.create_future()
+        self._waiting.append((commit, commit_future))
         if not self._is_running:
             self._is_running = True
             self._start_task(self._run_until_empty(), "offset commits")
-        return answer
+        return commit_future
 
     def fail_queued_commits(self) -> None:
         """Fail the queued commits that were not submitted yet, with a not-leader error.
@@ -73,7 +78,7 @@ class CommitBatcher:
         They have had no effect.
         """
         while self._waiting:
-            _complete_future(self._waiting.popleft()[1], self._not_leader())
+            _complete_future(self._waiting.popleft()[1], self._make_not_leader_error())
 
     async def _run_until_empty(self) -> None:
         try:
@@ -84,11 +89,11 @@ class CommitBatcher:
 
     def _take_batch(self) -> list[_WaitingCommit]:
         batch: list[_WaitingCommit] = []
-        size = 0
+        batch_size_estimate = 0
         while self._waiting:
             for offset in self._waiting[0][0].offsets:
-                size += SIZE_PER_OFFSET + len(offset.metadata)
-            if batch and size > COMMAND_SIZE_MAX:
+                batch_size_estimate += SIZE_PER_OFFSET + len(offset.metadata)
+            if batch and batch_size_estimate > COMMAND_SIZE_MAX:
                 break
             batch.append(self._waiting.popleft())
         return batch
@@ -106,10 +111,10 @@ class CommitBatcher:
                 _complete_future(future, refusal)
 
 
-def _complete_future(answer: asyncio.Future[None], error: Exception | None) -> None:
-    if answer.done():
+def _complete_future(commit_future: asyncio.Future[None], error: Exception | None) -> None:
+    if commit_future.done():
         return
     if error is None:
-        answer.set_result(None)
+        commit_future.set_result(None)
     else:
-        answer.set_exception(error)
+        commit_future.set_exception(error)

@@ -26,7 +26,7 @@ from streamlog.groups.survey import GroupSurvey, take_group_survey
 GROUPS_SHOWN_MAX: Final = 500
 PARTITIONS_SHOWN_MAX: Final = 500
 POSITIONS_PER_YIELD: Final = 1_000
-"""The number of positions to process before yielding to the event loop."""
+"""The number of committed offsets to process before yielding to the event loop."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,10 @@ class GroupReport:
     partitions: tuple[PartitionLag, ...] = ()
     """Up to PARTITIONS_SHOWN_MAX partitions with the most lag."""
     unmeasured: int = 0
-    """The number of committed offsets whose leaders did not answer or that exceeded the limit."""
+    """The number of committed offsets whose lag is unknown.
+
+    Either the partition's leader did not answer, or there were too many offsets to measure them all.
+    """
 
 
 class GroupMonitor:
@@ -100,8 +103,8 @@ class GroupMonitor:
 
     def _partition_name_of(self, partition: TopicPartition) -> str:
         topic = self._view.topic_by_id(partition.topic_id)
-        name = f"({partition.topic_id})" if topic is None else topic.name
-        return f"{name}/{partition.partition}"
+        topic_name = f"({partition.topic_id})" if topic is None else topic.name
+        return f"{topic_name}/{partition.partition}"
 
 
 async def build_report(
@@ -119,8 +122,8 @@ async def build_report(
     lag_records_by_group = dict.fromkeys(survey.members, 0)
     max_lag_ms_by_group = dict.fromkeys(survey.members, 0)
     measured_count = 0
-    for count, (group, partition, offset) in enumerate(survey.positions, start=1):
-        if count % POSITIONS_PER_YIELD == 0:
+    for visited_count, (group, partition, offset) in enumerate(survey.positions, start=1):
+        if visited_count % POSITIONS_PER_YIELD == 0:
             worst_lags = _most_lagging_partitions([*worst_lags, *chunk_lags])
             chunk_lags = []
             await asyncio.sleep(0)

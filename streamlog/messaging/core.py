@@ -1,4 +1,7 @@
-"""Creates and connects the parts of the messaging core that all sessions of a node share."""
+"""Creates and connects the messaging components that all client connections of a node share.
+
+They include the copy of the messaging catalog, the hosts of queues, and the hubs.
+"""
 
 from __future__ import annotations
 
@@ -45,11 +48,15 @@ from streamlog.transactions.internal import InternalTransactions
 from streamlog.transactions.transactions import TransactionCoordinators
 
 CONSUMERS_MAX: Final = 100_000
-"""The most consumers of one node. Their users divide this limit."""
+"""The most queue consumers that one node serves. All users share this limit."""
 
 
 class MessagingCore:
-    """The parts of the messaging core that all sessions of a node share. `MessagingRuntime` runs them."""
+    """The messaging components that all client connections of a node share.
+
+    They include the copy of the messaging catalog, the hosts of queues, and the hubs.
+    `MessagingRuntime` runs them.
+    """
 
     def __init__(
         self,
@@ -66,7 +73,7 @@ class MessagingCore:
         space: DiskSpace,
     ) -> None:
         node_id = settings.current.node_id
-        calls = data.leader_calls
+        leader_calls = data.leader_calls
         random = ports.random
         self.view = cluster.view
         self.clock = clock
@@ -77,24 +84,26 @@ class MessagingCore:
             SESSIONS_TOPIC, settings, cluster, max(1, settings.current.mqtt_session_partitions)
         )
         self.catalog_replicas, self.session_replicas = replicas = [
-            CatalogReplicas(topic, settings, cluster, raft, codec, clock, ports.worker, calls)
+            CatalogReplicas(
+                topic, settings, cluster, raft, codec, clock, ports.worker, leader_calls
+            )
             for topic in (
                 InternalTopic(internal_topics.MESSAGING_TOPIC, settings, cluster, 1),
                 sessions_topic,
             )
         ]
-        directory = HubDirectory(
+        hub_directory = HubDirectory(
             self.catalog_replicas.topic, sessions_topic, cluster.view, settings, clock
         )
         self.mirror = mirror = CatalogMirror(
-            node_id, self.catalog_replicas.topic, calls, ports.worker, space
+            node_id, self.catalog_replicas.topic, leader_calls, ports.worker, space
         )
         self.storage = storage = QueueStorage(cluster, queues, mirror)
         transports = LinkTransports(
-            node_id, calls, lambda send: LinkDispatcher(self.hosts, self.relay, send), tasks
+            node_id, leader_calls, lambda send: LinkDispatcher(self.hosts, self.relay, send), tasks
         )
         self.service = transports.service
-        self.hub_clients = HubClients(directory, calls, mirror, clock, tasks)
+        self.hub_clients = HubClients(hub_directory, leader_calls, mirror, clock, tasks)
         self.relay: LiveRelay = LiveRelay(mirror, transports, raft.live_nodes, clock, random, tasks)
         self.destinations = DestinationWriters(
             cluster,
@@ -115,7 +124,7 @@ class MessagingCore:
         )
         hub_dependencies = (
             replicas,
-            calls,
+            leader_calls,
             mirror,
             self.destinations,
             self.hub_clients,
@@ -124,19 +133,21 @@ class MessagingCore:
         )
         self.hub_runner = HubRunner(cluster, *hub_dependencies, space, settings, make_mailbox_log)
         self.hub_runner.background_tasks.append(partial(expire_guest_sessions, self.hub_clients))
-        DeletedUserCleaner(self.hub_runner, cluster, self.hub_clients, calls, mirror)
+        DeletedUserCleaner(self.hub_runner, cluster, self.hub_clients, leader_calls, mirror)
         internal_transactions = InternalTransactions(
-            cluster.view, calls, transactions, queues.partition_server, clock
+            cluster.view, leader_calls, transactions, queues.partition_server, clock
         )
         self.acknowledgements = QueueAcknowledgements(
-            cluster.view, calls, queues.coordinators, internal_transactions
+            cluster.view, leader_calls, queues.coordinators, internal_transactions
         )
         self.producers = TransactionalProducerPool(node_id, internal_transactions)
         self.end_lost_transactions = internal_transactions.end_lost_transactions
-        HubParticipant(self.hub_runner, calls, internal_transactions)
+        HubParticipant(self.hub_runner, leader_calls, internal_transactions)
         forwarder = MessageForwarder(cluster.view, mirror, self.destinations, clock)
-        fences = DeletionFences(mirror, cluster.view, random)
-        self.hosts: QueueHosts = QueueHosts(settings, mirror, storage, forwarder, clock, fences)
+        deletion_fences = DeletionFences(mirror, cluster.view, random)
+        self.hosts: QueueHosts = QueueHosts(
+            settings, mirror, storage, forwarder, clock, deletion_fences
+        )
         queues.service.check_unowned = self.hosts.check_unowned
         self.cluster = cluster
         self.topic_access = queues.topic_access

@@ -46,67 +46,80 @@ NATIVE_QUEUE: Final = "native queue"
 ROUTING_KEY: Final = "routing key"
 BINDING_KEY: Final = "binding key"
 KEY_PREFIX: Final = "start of routing keys"
-"""A kind of resource of the exchange `amq.topic`, like KEY and PATTERN."""
+"""The resource kind for all routing keys of `amq.topic` that start with a given prefix.
+
+Like ROUTING_KEY and BINDING_KEY, it is passed as the `kind` of a permission check.
+"""
 CACHED_DECISIONS_MAX: Final = 100
 """The most permission checks whose results one connection caches."""
-_INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "owner", "owner_roles")
+_UNAUDITED_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "owner", "owner_roles")
 
 
 def required_permission(
-    vhost: str, verb: str, kind: str, name: str
+    vhost: str, verb: str, resource_kind: str, name: str
 ) -> tuple[RequiredPermission, str]:
     """Return the permission that an action such as "send to" needs, and the resource's name in ACLs."""
-    if kind == KEY_PREFIX:
+    if resource_kind == KEY_PREFIX:
         permission, resource = required_permission(vhost, verb, ROUTING_KEY, name)
         return replace(permission, is_pattern=True), resource
-    if kind in (ROUTING_KEY, BINDING_KEY):
-        name_of = acl_name_of_routing_key if kind == ROUTING_KEY else acl_name_of_binding_key
-        return MESSAGING_PERMISSIONS[f"{verb} an MQTT topic"], name_of(vhost, name)
-    if kind == EXCHANGE:
-        return MESSAGING_PERMISSIONS[f"{verb} an {kind}"], names.exchange_resource(vhost, name)
-    resource = names.stored_name(vhost, name) if kind == QUEUE else name
-    return MESSAGING_PERMISSIONS[f"{verb} a {kind}"], resource
+    if resource_kind in (ROUTING_KEY, BINDING_KEY):
+        to_acl_name = (
+            acl_name_of_routing_key if resource_kind == ROUTING_KEY else acl_name_of_binding_key
+        )
+        return MESSAGING_PERMISSIONS[f"{verb} an MQTT topic"], to_acl_name(vhost, name)
+    if resource_kind == EXCHANGE:
+        return MESSAGING_PERMISSIONS[f"{verb} an {resource_kind}"], names.exchange_resource(
+            vhost, name
+        )
+    resource = names.stored_name(vhost, name) if resource_kind == QUEUE else name
+    return MESSAGING_PERMISSIONS[f"{verb} a {resource_kind}"], resource
 
 
 def check_owner_permission(
-    view: ClusterView, entry: CatalogQueue | CatalogBinding, verb: str, kind: str, name: str
+    view: ClusterView,
+    entry: CatalogQueue | CatalogBinding,
+    verb: str,
+    resource_kind: str,
+    name: str,
 ) -> None:
     """Raise PERMISSION_DENIED unless the user who owns a queue or binding still has a permission.
 
-    The permission is for the action `verb`, such as "send to", on the resource `kind` and `name`.
+    The permission is for the action `verb`, such as "send to", on the resource `resource_kind` and `name`.
     """
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
-    if not _needs_no_acl(entry.owner, kind, name):
-        permission, resource = required_permission(entry.vhost, verb, kind, name)
-        with _with_display_name(_display_name(kind, name), permission, resource):
+    if not _needs_no_acl(entry.owner, resource_kind, name):
+        permission, resource = required_permission(entry.vhost, verb, resource_kind, name)
+        with _with_display_name(_display_name(resource_kind, name), permission, resource):
             _require_permission(view, owner, permission, resource)
 
 
-def _display_name(kind: str, name: str) -> str:
-    return f"the queue {name!r}" if kind == QUEUE else ""
+def _display_name(resource_kind: str, name: str) -> str:
+    return f"the queue {name!r}" if resource_kind == QUEUE else ""
 
 
 @contextmanager
 def _with_display_name(
-    known_as: str, permission: RequiredPermission, resource: str
+    display_name: str, permission: RequiredPermission, resource: str
 ) -> Iterator[None]:
-    """Rewrite a permission error raised in the block, so that it also has the name `known_as`.
+    """Rewrite a permission error raised in the block, so that it also has the name `display_name`.
 
-    `known_as` is what the client calls the resource, which may differ from the resource's name in ACLs.
+    `display_name` is what the client calls the resource, which may differ from the resource's name in ACLs.
     """
     try:
         yield
     except StreamlogError as error:
-        if not known_as:
+        if not display_name:
             raise
         acl_description = describe_resource(permission.resource_type, resource)
-        message = error.message.replace(acl_description, f"{known_as} (in ACLs, {acl_description})")
+        message = error.message.replace(
+            acl_description, f"{display_name} (in ACLs, {acl_description})"
+        )
         raise StreamlogError(error.reason, message, error.metadata) from None
 
 
-def _needs_no_acl(user: str, kind: str, name: str) -> bool:
+def _needs_no_acl(user: str, resource_kind: str, name: str) -> bool:
     """Return whether a resource is a temporary queue, or the queue of the user's own subscription."""
-    return kind == QUEUE and name.startswith(
+    return resource_kind == QUEUE and name.startswith(
         (names.TEMPORARY_PREFIX, names.user_queue_name(user, ""))
     )
 
@@ -128,7 +141,11 @@ def check_user_may_send_to_key(
 
 
 def check_forwarded_keys_allowed(
-    view: ClusterView, topology: Topology, queue: CatalogQueue, message: Envelope, start: str
+    view: ClusterView,
+    topology: Topology,
+    queue: CatalogQueue,
+    message: Envelope,
+    start_exchange: str,
 ) -> None:
     """Raise PERMISSION_DENIED if forwarding a message would bypass an ACL that denies an MQTT topic.
 
@@ -139,7 +156,7 @@ def check_forwarded_keys_allowed(
         principals = view.policy.principals_of(queue.owner, queue.owner_roles)
         denied_keys = _denied_keys(view.policy, principals, queue.vhost, message)
         if denied_keys and passes_through_exchange(
-            topology, queue.vhost, message, start, names.TOPIC_EXCHANGE
+            topology, queue.vhost, message, start_exchange, names.TOPIC_EXCHANGE
         ):
             check_owner_permission(view, queue, "send to", ROUTING_KEY, denied_keys[0])
 
@@ -147,16 +164,16 @@ def check_forwarded_keys_allowed(
 def _denied_keys(
     policy: AccessPolicy, principals: list[str], vhost: str, message: Envelope
 ) -> list[str]:
-    kind = ResourceType.MQTT_TOPIC
+    resource_type = ResourceType.MQTT_TOPIC
     return [
         key
         for key in routing_keys_of(message)
         if (
             acl := policy.decide(
-                principals, Operation.WRITE, kind, acl_name_of_routing_key(vhost, key)
+                principals, Operation.WRITE, resource_type, acl_name_of_routing_key(vhost, key)
             ).acl
         )
-        if acl.deny and acl.resource_type is kind
+        if acl.deny and acl.resource_type is resource_type
     ]
 
 
@@ -207,12 +224,12 @@ class AccessGuard:
         self.roles = tuple(owner.given_roles)
         self._cached_policy_token: object = None
         self._allowed_cache: set[tuple[str, str, str]] = set()
-        self._may_use_all_keys: dict[str, bool] = {}
+        self._can_use_all_keys_by_verb: dict[str, bool] = {}
 
-    def check(self, verb: str, kind: str, name: str, known_as: str = "") -> None:
+    def check(self, verb: str, resource_kind: str, name: str, display_name: str = "") -> None:
         """Raise PERMISSION_DENIED unless the caller may do `verb`, such as "send to", with a resource.
 
-        A denial is written to the audit log. `known_as` describes the resource in the error, if the
+        A denial is written to the audit log. `display_name` describes the resource in the error, if the
         client has another name for it.
         """
         if not self.user:
@@ -222,14 +239,14 @@ class AccessGuard:
             or len(self._allowed_cache) > CACHED_DECISIONS_MAX
         ):
             self._reset_cache()
-        if (verb, kind, name) not in self._allowed_cache:
-            if verb == "declare" or not _needs_no_acl(self.user, kind, name):
-                permission, resource = required_permission(self._vhost, verb, kind, name)
+        if (verb, resource_kind, name) not in self._allowed_cache:
+            if verb == "declare" or not _needs_no_acl(self.user, resource_kind, name):
+                permission, resource = required_permission(self._vhost, verb, resource_kind, name)
                 with _with_display_name(
-                    known_as or _display_name(kind, name), permission, resource
+                    display_name or _display_name(resource_kind, name), permission, resource
                 ):
                     require_permission(self.call, permission, resource)
-            self._allowed_cache.add((verb, kind, name))
+            self._allowed_cache.add((verb, resource_kind, name))
 
     def check_key(self, verb: str, key: str) -> None:
         """Check that the caller may "send to" or "take from" a routing key of `amq.topic`."""
@@ -237,9 +254,9 @@ class AccessGuard:
             return
         if self._cached_policy_token is not self._view.policy.identity_for_caches:
             self._reset_cache()
-        if verb not in self._may_use_all_keys:
-            self._may_use_all_keys[verb] = self.is_allowed(verb, BINDING_KEY, "#")
-        if not self._may_use_all_keys[verb]:
+        if verb not in self._can_use_all_keys_by_verb:
+            self._can_use_all_keys_by_verb[verb] = self.is_allowed(verb, BINDING_KEY, "#")
+        if not self._can_use_all_keys_by_verb[verb]:
             self.check(verb, ROUTING_KEY, key)
 
     def check_binding_key(self, pattern: str) -> None:
@@ -263,13 +280,13 @@ class AccessGuard:
             ):
                 self.check_key("send to", denied_keys[0])
 
-    def is_allowed(self, verb: str, kind: str, name: str) -> bool:
+    def is_allowed(self, verb: str, resource_kind: str, name: str) -> bool:
         """Return whether the caller may do `verb`, such as "send to", with a resource.
 
         Unlike `check`, this does not write a denial to the audit log.
         """
         (permission, resource), policy = (
-            required_permission(self._vhost, verb, kind, name),
+            required_permission(self._vhost, verb, resource_kind, name),
             self._view.policy,
         )
         principals = policy.principals_of(self.user, self.roles)
@@ -285,21 +302,21 @@ class AccessGuard:
     def _reset_cache(self) -> None:
         self._cached_policy_token = self._view.policy.identity_for_caches
         self._allowed_cache = set()
-        self._may_use_all_keys = {}
+        self._can_use_all_keys_by_verb = {}
 
-    def is_within_quota(self, usage: QuotaKind) -> bool:
+    def is_within_quota(self, quota_kind: QuotaKind) -> bool:
         """Return whether the caller is within this quota, and so may continue without waiting."""
-        return not self.user or self._quotas.try_take(self.user, usage, 0)
+        return not self.user or self._quotas.try_take(self.user, quota_kind, 0)
 
-    async def wait_for_quota(self, usage: QuotaKind, amount: int = 0) -> None:
+    async def wait_for_quota(self, quota_kind: QuotaKind, amount: int = 0) -> None:
         """Wait until the caller is within a quota, and then charge an amount to it."""
         if self.user:
-            await self._quotas.take(self.user, usage, amount)
+            await self._quotas.take(self.user, quota_kind, amount)
 
-    def charge_quota(self, usage: QuotaKind, amount: int) -> None:
+    def charge_quota(self, quota_kind: QuotaKind, amount: int) -> None:
         """Charge an amount to a quota without waiting. The caller's later requests wait instead."""
         if self.user:
-            self._quotas.charge(self.user, usage, amount)
+            self._quotas.charge(self.user, quota_kind, amount)
 
     def record_change(self, verb: str, entry: CatalogEntry, outcome: str = "OK") -> None:
         """Charge a change of the catalog to the caller's quota, and write it to the audit log.
@@ -307,12 +324,12 @@ class AccessGuard:
         The audited method is named after the verb and the kind of entry, such as DeclareQueue.
         """
         self.charge_quota(QuotaKind.CHANGE, 1)
-        fields = {
+        audit_fields = {
             name: value
             for name, value in entry._asdict().items()
-            if value and name not in _INTERNAL_FIELDS
+            if value and name not in _UNAUDITED_FIELDS
         }
-        self.audit(f"{verb}{ENTRY_KINDS[type(entry)].name.title()}", fields, outcome)
+        self.audit(f"{verb}{ENTRY_KINDS[type(entry)].name.title()}", audit_fields, outcome)
 
     def audit(self, method: str, fields: Mapping[str, object], outcome: str) -> None:
         """Write a change to the audit log, as a call of `method` in the caller's protocol."""

@@ -1,4 +1,4 @@
-"""Runs the messaging core on a node, and keeps that node's sessions."""
+"""Runs the messaging core on a node, and keeps a `MessagingSession` for each client connection."""
 
 from __future__ import annotations
 
@@ -34,15 +34,18 @@ class MessagingRuntime:
         self.core = core
         self.sessions = dict[int, MessagingSession]()
         self.is_stopping = False
-        self._addresses: dict[str, list[str]] = {}
+        self._addresses_by_listener: dict[str, list[str]] = {}
         self._address_cache_metadata: object = None
-        """The metadata from which `_addresses` was computed. It is cached because it is needed often."""
+        """The cluster metadata from which the cached listener addresses in `_addresses_by_listener` were computed.
+
+        The cache is cleared when the metadata changes.
+        """
         core.mirror.watchers.append(self._on_catalog_change)
 
     async def start(self) -> None:
-        """Start the messaging core, which joins the catalog once that exists.
+        """Start the messaging core, which joins the messaging catalog once that exists.
 
-        The node needs its metadata.
+        Call this only after the node has loaded the cluster's metadata.
         """
         await self.core.catalog_replicas.start()
         await self.core.session_replicas.start()
@@ -51,16 +54,16 @@ class MessagingRuntime:
     async def warn_clients_of_shutdown(self, timeout_ms: int) -> None:
         """Warn the clients whose protocol has a shutdown notification, and wait for them to leave."""
         self.is_stopping = True
-        self._addresses = {}
+        self._addresses_by_listener = {}
         callbacks_by_session = {
-            key: session.on_stopping
-            for key, session in self.sessions.items()
+            session_id: session.on_stopping
+            for session_id, session in self.sessions.items()
             if session.on_stopping
         }
         for warn in callbacks_by_session.values():
             warn()
         for _ in range(min(timeout_ms, CLIENT_MOVE_TIMEOUT_MS) // CLIENT_MOVE_POLL_MS):
-            if not any(key in self.sessions for key in callbacks_by_session):
+            if not any(session_id in self.sessions for session_id in callbacks_by_session):
                 return
             await asyncio.sleep(CLIENT_MOVE_POLL_MS / 1_000)
 
@@ -82,8 +85,8 @@ class MessagingRuntime:
         self,
         call: IncomingCall,
         vhost: str,
-        details: Mapping[str, str],
-        on_end: Callable[[StreamlogError], None],
+        connection_details: Mapping[str, str],
+        on_closed_by_server: Callable[[StreamlogError], None],
     ) -> MessagingSession:
         """Open a session for a connection.
 
@@ -91,7 +94,9 @@ class MessagingRuntime:
         """
         check_name("virtual host", vhost)
         (await self.core.current_topology()).require_vhost(vhost)
-        session = MessagingSession(self.core, self.sessions, call, vhost, details, on_end)
+        session = MessagingSession(
+            self.core, self.sessions, call, vhost, connection_details, on_closed_by_server
+        )
         self.sessions[session.id] = session
         return session
 
@@ -104,13 +109,13 @@ class MessagingRuntime:
         view = self.core.view
         if self._address_cache_metadata is not view.state:
             self._address_cache_metadata = view.state
-            self._addresses = {}
-        if listener not in self._addresses:
+            self._addresses_by_listener = {}
+        if listener not in self._addresses_by_listener:
             stopping_node_id = self.core.mirror.caller.node if self.is_stopping else None
             nodes = [node for node in view.nodes() if node.node_id != stopping_node_id]
             urls = [url for node in nodes for name, url in node.listeners if name == listener]
-            self._addresses[listener] = urls
-        return self._addresses[listener]
+            self._addresses_by_listener[listener] = urls
+        return self._addresses_by_listener[listener]
 
     async def _join_catalog(self) -> None:
         """Wait for the catalog's topic, start the background tasks, and follow the catalog."""
@@ -147,7 +152,7 @@ class MessagingRuntime:
         End the sessions that have lost their virtual host or an exclusive queue. Start this node's
         new transient queues, and delete those whose session has ended.
         """
-        member = self.core.mirror.caller.member
+        member_id = self.core.mirror.caller.member
         if isinstance(old_entry, CatalogVirtualHost) and new_entry is None:
             deletion_error = StreamlogError(
                 Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {old_entry.name!r} was deleted"
@@ -157,16 +162,16 @@ class MessagingRuntime:
             ]:
                 session.end(deletion_error)
         elif isinstance(old_entry, CatalogQueue) and (
-            owner := self.sessions.get(old_entry.session)
+            owning_session := self.sessions.get(old_entry.session)
         ):
             host = self.core.hosts.running.get(old_entry.stored_name)  # A wanted deletion seals it.
             if host and host.has_ended and not host.is_being_deleted:
-                owner.end(
+                owning_session.end(
                     leader_unavailable_error(
                         "this node was cut off, and has lost its exclusive queues"
                     )
                 )
-        elif isinstance(new_entry, CatalogQueue) and new_entry.member == member:
+        elif isinstance(new_entry, CatalogQueue) and new_entry.member == member_id:
             self.core.hosts.get_or_start(new_entry)
             if new_entry.session and new_entry.session not in self.sessions:
                 self.core.hosts.delete_in_background(new_entry)

@@ -119,9 +119,9 @@ __all__ += ["LockedSession", "PartlyStored", "list_sessions"]
 
 STOPPING_MESSAGE: Final = "the node is stopping"
 CLOSED_BY_OPERATOR: Final = "closed by an operator"
-"""The beginning of the error message when an operator closes a session.
+"""The beginning of the error message when an operator closes a client's connection.
 
-Protocols that have a code for this case, or for STOPPING, recognize it by the text.
+Protocols that have their own code for this case, or for STOPPING_MESSAGE, recognize it by the text.
 """
 
 
@@ -135,16 +135,16 @@ class SessionFactory(Protocol):
         self,
         call: IncomingCall,
         vhost: str,
-        details: Mapping[str, str],
-        on_end: Callable[[StreamlogError], None],
+        connection_details: Mapping[str, str],
+        on_closed_by_server: Callable[[StreamlogError], None],
     ) -> MessagingSession:
         """Open a session. Raises StreamlogError, such as UNKNOWN_VIRTUAL_HOST.
 
         Args:
             call: The connection, with its user's principal and permit.
             vhost: The virtual host.
-            details: What operators see of the connection: "protocol", "name" and "client".
-            on_end: Called if the core closes the session. The adapter then closes the connection.
+            connection_details: What operators see of the connection: "protocol", "name" and "client".
+            on_closed_by_server: Called if the core closes the session. The adapter then closes the connection.
         """
         ...
 
@@ -186,7 +186,10 @@ class MessagingSession(VirtualHostOperations):
         self.streams = RedisStreams(core, vhost, self.guard, self.flow)
 
     def open_channel(self, listener: ChannelListener) -> MessagingChannel:
-        """Open a channel."""
+        """Open a channel on this connection, on which the client can publish and consume.
+
+        `listener` gets the channel's deliveries and publisher confirms.
+        """
         self.channels[channel := MessagingChannel(self, self.flow, self.channels, listener)] = None
         return channel
 
@@ -195,13 +198,13 @@ class MessagingSession(VirtualHostOperations):
     ) -> HubConnection:
         """Begin or resume an MQTT session at its hub. Call this once for each connection."""
         self.core.require_version("MQTT clients", VERSION_WITH_MQTT)
-        client = self.hub_connection = HubConnection(self, self.flow, listener, self.end)
+        hub_connection = self.hub_connection = HubConnection(self, self.flow, listener, self.end)
         try:
-            await client.connect(client_id, options)
+            await hub_connection.connect(client_id, options)
         except BaseException:
-            client.leave()
+            hub_connection.leave()
             raise
-        return client
+        return hub_connection
 
     def open_live_subscriber(self, on_ready: Callable[[], None]) -> LiveSubscriber:
         """Create the connection's Redis or NATS subscriber. Call this once. Raises StreamlogError."""
@@ -235,10 +238,10 @@ class MessagingSession(VirtualHostOperations):
         self.flow.close()
         if self.live_subscriber is not None:
             self.live_subscriber.close()
-        client = self.hub_connection
+        hub_connection = self.hub_connection
         self.hub_connection = None
-        if client is not None:
-            client.leave(send_will=True)
+        if hub_connection is not None:
+            hub_connection.leave(send_will=True)
         for channel in list(self.channels):
             channel.close()
         for queue in self._exclusive_queues():

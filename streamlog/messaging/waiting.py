@@ -15,7 +15,10 @@ OPERATION_TIMEOUT_S: Final = 60.0
 """How long a client's operation is retried. Clients of message brokers do not retry by themselves."""
 FIRST_PAUSE_S: Final = 0.005
 PAUSE_S_MAX: Final = 0.5
-"""The first and the longest pause between attempts."""
+"""The longest pause between two attempts of a retried operation.
+
+The first pause is FIRST_PAUSE_S, and each further one is twice as long.
+"""
 
 ItemT = TypeVar("ItemT")
 ResultT = TypeVar("ResultT")
@@ -39,35 +42,39 @@ class ChangeSignal:
     def notify(self) -> None:
         """Check the condition of each waiting task, and wake the tasks whose condition is true."""
         self._is_notify_scheduled = False
-        for woken, is_met in self._waiting.items():
-            if not woken.done() and is_met():
-                woken.set_result(None)
+        for waiter, condition in self._waiting.items():
+            if not waiter.done() and condition():
+                waiter.set_result(None)
 
     async def wait_until(
-        self, is_met: Callable[[], object], timeout_s: float | None = None
+        self, condition: Callable[[], object], timeout_s: float | None = None
     ) -> bool:
         """Wait until the condition is true or the time is over, and return whether it is true."""
-        if is_met():
+        if condition():
             return True
         with suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
-                while not is_met():
-                    self._waiting[woken := asyncio.get_running_loop().create_future()] = is_met
+                while not condition():
+                    self._waiting[waiter := asyncio.get_running_loop().create_future()] = condition
                     try:
-                        await woken
+                        await waiter
                     finally:
-                        del self._waiting[woken]
-        return bool(is_met())
+                        del self._waiting[waiter]
+        return bool(condition())
 
 
 async def wait_for_first(
-    owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], targets: Sequence[ItemT]
+    task_owner: TaskOwner,
+    watch: Callable[[ItemT], Coroutine[Any, Any, None]],
+    targets: Sequence[ItemT],
 ) -> list[ItemT]:
-    """Run `watch` for all items concurrently, and return the items for which it finishes first.
+    """Run `watch` for all `targets` concurrently, and return the targets for which it finishes first.
 
-    Raises StreamlogError.
+    The other calls are then cancelled. Raises StreamlogError.
     """
-    started_tasks = [owner.start(watch(target), "wait for one of several") for target in targets]
+    started_tasks = [
+        task_owner.start(watch(target), "wait for one of several") for target in targets
+    ]
     if not (tasks := [task for task in started_tasks if task is not None]):
         raise leader_unavailable_error("the node is stopping")
     try:

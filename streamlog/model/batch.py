@@ -61,7 +61,10 @@ import google_crc32c
 from streamlog.extensions import compiled_frames
 
 FORMAT_VERSION: Final = 1
-"""The format whose payload is a RecordSet. Native clients send and receive only this format."""
+"""The version number of the native batch format, whose payload is a protobuf RecordSet.
+
+Native clients send and receive only this format.
+"""
 KAFKA_FORMAT_VERSION: Final = 2
 """The format whose payload is a Kafka batch's records, as its producer sent them (`kafka_records`).
 """
@@ -87,7 +90,10 @@ ENCRYPTED: Final = 1 << 18
 KNOWN_FLAGS: Final = 0x7FFFF
 """The bits that a stored batch may have: the version, the codec and the flags above."""
 DEDUPLICATE: Final = 1 << 19
-"""A producer's request to drop records whose ids the partition already has. It is never stored."""
+"""The batch flag by which a producer asks to drop records whose ids the partition already has.
+
+The flag is never stored.
+"""
 BROKER_FLAGS: Final = APPEND_TIME | HAS_DELETE_HORIZON
 """The flags that a node may set later. The payload's checksum does not cover them."""
 
@@ -103,13 +109,16 @@ SLOT_BITS_MASK: Final = 0xF
 
 FRAME_TAG: Final = 0x0A
 FRAME_LENGTH_END: Final = 5
-"""The position after a frame's length field. The length counts the bytes from here on."""
+"""The byte offset within a frame at which its length field ends.
+
+The length counts the bytes from there on.
+"""
 CRC_COVERAGE_START: Final = 10
-"""The position from which the frame's CRC covers the frame."""
+"""The byte offset within a frame from which the frame's CRC covers it."""
 VERSION_POSITION: Final = 11
-"""The position of the format version in a frame."""
+"""The byte offset of the format version within a frame."""
 PREFIX_BYTES: Final = 138
-"""The position of the payload in a frame."""
+"""The size of a frame's fixed header, which is also the byte offset at which its payload begins."""
 
 _CRC_TAG: Final = 0x0D
 _PAYLOAD_TAG: Final = 0x01A2
@@ -176,15 +185,15 @@ class BatchHeader(NamedTuple):
 
     def raft_positions(self) -> tuple[int, int]:
         """Return the positions at which the frame begins and ends in its Raft log."""
-        base = self.base_offset
-        end = base + self.last_offset_delta + 1
-        slot = self.delete_horizon_ms
+        base_offset = self.base_offset
+        end_offset = base_offset + self.last_offset_delta + 1
+        slot_field = self.delete_horizon_ms
         if self.format_and_flags & (CONTROL | HAS_DELETE_HORIZON):
-            return _raft_positions(base, end, self.format_and_flags, slot)
-        bits = (
-            slot >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
+            return _raft_positions(base_offset, end_offset, self.format_and_flags, slot_field)
+        slot_bits = (
+            slot_field >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
         )  # Every append comes here, so it saves a call.
-        return base << bits | slot & (1 << bits) - 1, end << bits
+        return base_offset << slot_bits | slot_field & (1 << slot_bits) - 1, end_offset << slot_bits
 
     @property
     def span(self) -> int:
@@ -222,9 +231,9 @@ class BatchHeader(NamedTuple):
         return bool(self.format_and_flags & ENCRYPTED)
 
     def payload(self, buffer: bytes, position: int) -> bytes:
-        """Return the payload of the frame at `position`, from which this header was read."""
-        begin = position + PREFIX_BYTES
-        return buffer[begin : begin + self.payload_bytes]
+        """Return the payload of the frame at byte `position` of the buffer, from which this header was read."""
+        payload_start = position + PREFIX_BYTES
+        return buffer[payload_start : payload_start + self.payload_bytes]
 
 
 class ProducerFields(Protocol):
@@ -258,12 +267,14 @@ class ProducerFields(Protocol):
     def uncompressed_bytes(self) -> int: ...
 
 
-def _raft_positions(base_offset: int, end_offset: int, flags: int, slot: int) -> tuple[int, int]:
-    bits = slot >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
-    if flags & HAS_DELETE_HORIZON or not bits:
+def _raft_positions(
+    base_offset: int, end_offset: int, flags: int, slot_field: int
+) -> tuple[int, int]:
+    slot_bits = slot_field >> SLOT_BITS_SHIFT & SLOT_BITS_MASK
+    if flags & HAS_DELETE_HORIZON or not slot_bits:
         return base_offset, end_offset
-    base = base_offset << bits | slot & (1 << bits) - 1
-    return base, base + 1 if flags & CONTROL else end_offset << bits
+    base_position = base_offset << slot_bits | slot_field & (1 << slot_bits) - 1
+    return base_position, base_position + 1 if flags & CONTROL else end_offset << slot_bits
 
 
 def padded_varint(value: int) -> int:
@@ -277,11 +288,16 @@ def padded_varint(value: int) -> int:
     )
 
 
-def read_padded_varint(word: int) -> int:
+def read_padded_varint(encoded_varint: int) -> int:
     """Decode the result of `padded_varint`. Return -1 if the four bytes are not a padded varint."""
-    if word & _CONTINUATION_BITS != _VARINT_PADDING:
+    if encoded_varint & _CONTINUATION_BITS != _VARINT_PADDING:
         return -1
-    return (word & 0x7F) | (word & 0x7F00) >> 1 | (word & 0x7F0000) >> 2 | (word >> 24) << 21
+    return (
+        (encoded_varint & 0x7F)
+        | (encoded_varint & 0x7F00) >> 1
+        | (encoded_varint & 0x7F0000) >> 2
+        | (encoded_varint >> 24) << 21
+    )
 
 
 def payload_crc32c(fields: ProducerFields, payload: bytes) -> int:
@@ -379,14 +395,14 @@ class BatchDraft:
         """
         if append_time_ms is not None:
             return self.with_append_time(append_time_ms).frame(base, term, slot_bits=slot_bits)
-        slot = self.delete_horizon_ms
+        slot_field = self.delete_horizon_ms
         if slot_bits:
-            base, slot = (
+            base, slot_field = (
                 base >> slot_bits,
                 slot_bits << SLOT_BITS_SHIFT | base & (1 << slot_bits) - 1,
             )
-        codec = compiled_frames.codec
-        if codec and (frame := codec.build_frame(self, base, term, slot)):
+        compiled_codec = compiled_frames.codec
+        if compiled_codec and (frame := compiled_codec.build_frame(self, base, term, slot_field)):
             return frame
         payload = self.payload
         payload_size = len(payload)
@@ -406,16 +422,16 @@ class BatchDraft:
             0x75, self.schema_id,
             0x7D, self.routing_epoch,
             0x0185, self.encryption_key_id,
-            0x0189, slot,
+            0x0189, slot_field,
             0x0195, self.payload_checksum,
             0x019D, self.uncompressed_bytes,
             _PAYLOAD_TAG, padded_varint(payload_size),
         )  # fmt: skip
         checksum = google_crc32c.extend(google_crc32c.value(fields_after_crc), payload)
-        length = padded_varint(PREFIX_BYTES - FRAME_LENGTH_END + payload_size)
+        encoded_length = padded_varint(PREFIX_BYTES - FRAME_LENGTH_END + payload_size)
         return b"".join(
             (
-                _LENGTH_AND_CRC_STRUCT.pack(FRAME_TAG, length, _CRC_TAG, checksum),
+                _LENGTH_AND_CRC_STRUCT.pack(FRAME_TAG, encoded_length, _CRC_TAG, checksum),
                 fields_after_crc,
                 payload,
             )
@@ -487,47 +503,64 @@ def draft_of_payload(
     return draft
 
 
-def frame_length(buffer: bytes, position: int) -> int | None:
-    """Return the size of the frame at `position`, or None if fewer than five bytes are left.
+def frame_length(buffer: bytes, byte_position: int) -> int | None:
+    """Return the size of the frame at byte `byte_position` of the buffer, or None if under five bytes are left.
 
     Raises CorruptFrame if no frame begins there.
     """
-    if len(buffer) - position < FRAME_LENGTH_END:
+    if len(buffer) - byte_position < FRAME_LENGTH_END:
         return None
-    if buffer[position] != FRAME_TAG:
-        raise CorruptFrame(position, f"tag {buffer[position]:#04x} instead of {FRAME_TAG:#04x}")
-    word = int.from_bytes(buffer[position + 1 : position + FRAME_LENGTH_END], "little")
-    length = read_padded_varint(word)
+    if buffer[byte_position] != FRAME_TAG:
+        raise CorruptFrame(
+            byte_position, f"tag {buffer[byte_position]:#04x} instead of {FRAME_TAG:#04x}"
+        )
+    length_field = int.from_bytes(
+        buffer[byte_position + 1 : byte_position + FRAME_LENGTH_END], "little"
+    )
+    length = read_padded_varint(length_field)
     if length < PREFIX_BYTES - FRAME_LENGTH_END:
-        raise CorruptFrame(position, f"length field {word:#010x} is not one of a frame")
+        raise CorruptFrame(
+            byte_position, f"length field {length_field:#010x} is not one of a frame"
+        )
     return FRAME_LENGTH_END + length
 
 
-def read_size_and_offsets(buffer: bytes, position: int) -> tuple[int, int, int]:
-    """Return the size, base offset and exclusive end offset of the frame at `position`.
+def read_size_and_offsets(buffer: bytes, byte_position: int) -> tuple[int, int, int]:
+    """Return the size, base offset and exclusive end offset of the frame at `byte_position`.
 
     This is the cheapest way to step over frames. Raises CorruptFrame.
     """
     try:
-        tag, word, base, last_delta = _SIZE_AND_OFFSETS_STRUCT.unpack_from(buffer, position)
+        tag, length_field, base_offset, last_offset_delta = _SIZE_AND_OFFSETS_STRUCT.unpack_from(
+            buffer, byte_position
+        )
     except struct.error:
-        raise CorruptFrame(position, "cut short within the header") from None
-    if tag != FRAME_TAG or word & _CONTINUATION_BITS != _VARINT_PADDING:
-        raise CorruptFrame(position, "no frame begins here")
-    length = (word & 0x7F) | (word & 0x7F00) >> 1 | (word & 0x7F0000) >> 2 | (word >> 24) << 21
+        raise CorruptFrame(byte_position, "cut short within the header") from None
+    if tag != FRAME_TAG or length_field & _CONTINUATION_BITS != _VARINT_PADDING:
+        raise CorruptFrame(byte_position, "no frame begins here")
+    length = (
+        (length_field & 0x7F)
+        | (length_field & 0x7F00) >> 1
+        | (length_field & 0x7F0000) >> 2
+        | (length_field >> 24) << 21
+    )
     if length < PREFIX_BYTES - FRAME_LENGTH_END:
-        raise CorruptFrame(position, f"length {length} is too small for a frame")
-    return FRAME_LENGTH_END + length, base, base + last_delta + 1
+        raise CorruptFrame(byte_position, f"length {length} is too small for a frame")
+    return FRAME_LENGTH_END + length, base_offset, base_offset + last_offset_delta + 1
 
 
 def read_size_and_positions(buffer: bytes, byte_position: int) -> tuple[int, int, int]:
     """Return the size of the frame at byte `byte_position` of the buffer, and its start and end Raft positions."""
-    length, base, end = read_size_and_offsets(buffer, byte_position)
+    frame_bytes, base_offset, end_offset = read_size_and_offsets(buffer, byte_position)
     try:
-        flags, slot = _FLAGS_AND_SLOT_STRUCT.unpack_from(buffer, byte_position)
+        flags, slot_field = _FLAGS_AND_SLOT_STRUCT.unpack_from(buffer, byte_position)
     except struct.error:
         raise CorruptFrame(byte_position, "cut short within the header") from None
-    return (length, *_raft_positions(base, end, flags, slot)) if slot else (length, base, end)
+    return (
+        (frame_bytes, *_raft_positions(base_offset, end_offset, flags, slot_field))
+        if slot_field
+        else (frame_bytes, base_offset, end_offset)
+    )
 
 
 def drop_frames_without_offsets(frames: bytes, slot_bits: int) -> bytes:
@@ -535,80 +568,91 @@ def drop_frames_without_offsets(frames: bytes, slot_bits: int) -> bytes:
 
     The bytes are copied only if there is such an entry, which is rare.
     """
-    if not slot_bits or ((codec := compiled_frames.codec) and codec.has_only_data(frames)):
+    if not slot_bits or (
+        (compiled_codec := compiled_frames.codec) and compiled_codec.has_only_data(frames)
+    ):
         return frames
     kept_slices: list[bytes] = []
     slice_start = byte_position = 0
     while byte_position < len(frames):
-        length, base, end = read_size_and_positions(frames, byte_position)
-        if base >> slot_bits == end >> slot_bits:
+        frame_bytes, base_position, end_position = read_size_and_positions(frames, byte_position)
+        if base_position >> slot_bits == end_position >> slot_bits:
             kept_slices.append(frames[slice_start:byte_position])
-            slice_start = byte_position + length
-        byte_position += length
+            slice_start = byte_position + frame_bytes
+        byte_position += frame_bytes
     return b"".join((*kept_slices, frames[slice_start:])) if kept_slices else frames
 
 
-def count_user_records(buffer: bytes, position: int) -> int:
-    """Return the number of records in the frame at `position`, or 0 for a control batch.
+def count_user_records(buffer: bytes, byte_position: int) -> int:
+    """Return the number of records in the frame at `byte_position`, or 0 for a control batch.
 
     The caller must already have checked the frame with `read_size_and_offsets`.
     """
-    flags, count = _FLAGS_AND_COUNT_STRUCT.unpack_from(buffer, position)
-    return 0 if flags & CONTROL else int(count)
+    flags, record_count = _FLAGS_AND_COUNT_STRUCT.unpack_from(buffer, byte_position)
+    return 0 if flags & CONTROL else int(record_count)
 
 
-def read_header(buffer: bytes, position: int = 0) -> BatchHeader:
-    """Return the header of the frame at `position`. The payload need not be in the buffer.
+def read_header(buffer: bytes, byte_position: int = 0) -> BatchHeader:
+    """Return the header of the frame at `byte_position`. The payload need not be in the buffer.
 
     Raises CorruptFrame if the tags or lengths are invalid. The CRC is not checked.
     """
-    codec = compiled_frames.codec
-    if codec and (header := codec.read_header(buffer, position, BatchHeader)):
+    compiled_codec = compiled_frames.codec
+    if compiled_codec and (
+        header := compiled_codec.read_header(buffer, byte_position, BatchHeader)
+    ):
         return header
     try:
-        fields = _HEADER_STRUCT.unpack_from(buffer, position)
+        fields = _HEADER_STRUCT.unpack_from(buffer, byte_position)
     except struct.error:
-        raise CorruptFrame(position, "cut short within the header") from None
-    word = fields[1]
-    payload_word = fields[-1]
+        raise CorruptFrame(byte_position, "cut short within the header") from None
+    length_field = fields[1]
+    payload_length_field = fields[-1]
     if (
         fields[0] != FRAME_TAG
         or fields[2] != _CRC_TAG
         or fields[-2] != _PAYLOAD_TAG
-        or word & _CONTINUATION_BITS != _VARINT_PADDING
-        or payload_word & _CONTINUATION_BITS != _VARINT_PADDING
+        or length_field & _CONTINUATION_BITS != _VARINT_PADDING
+        or payload_length_field & _CONTINUATION_BITS != _VARINT_PADDING
     ):
-        raise CorruptFrame(position, "the fixed tags are not there")
-    size = FRAME_LENGTH_END + (
-        (word & 0x7F) | (word & 0x7F00) >> 1 | (word & 0x7F0000) >> 2 | (word >> 24) << 21
+        raise CorruptFrame(byte_position, "the fixed tags are not there")
+    frame_bytes = FRAME_LENGTH_END + (
+        (length_field & 0x7F)
+        | (length_field & 0x7F00) >> 1
+        | (length_field & 0x7F0000) >> 2
+        | (length_field >> 24) << 21
     )
-    payload = (
-        (payload_word & 0x7F)
-        | (payload_word & 0x7F00) >> 1
-        | (payload_word & 0x7F0000) >> 2
-        | (payload_word >> 24) << 21
+    payload_bytes = (
+        (payload_length_field & 0x7F)
+        | (payload_length_field & 0x7F00) >> 1
+        | (payload_length_field & 0x7F0000) >> 2
+        | (payload_length_field >> 24) << 21
     )
-    if PREFIX_BYTES + payload > size:
-        raise CorruptFrame(position, f"payload of {payload} bytes in a frame of {size}")
-    return tuple.__new__(BatchHeader, (size, *fields[3:-2], payload))  # `_make` is a call more.
+    if PREFIX_BYTES + payload_bytes > frame_bytes:
+        raise CorruptFrame(
+            byte_position, f"payload of {payload_bytes} bytes in a frame of {frame_bytes}"
+        )
+    return tuple.__new__(
+        BatchHeader, (frame_bytes, *fields[3:-2], payload_bytes)
+    )  # `_make` is a call more.
 
 
-def check_frame(buffer: bytes, position: int, header: BatchHeader) -> None:
+def check_frame(buffer: bytes, byte_position: int, header: BatchHeader) -> None:
     """Raise CorruptFrame unless the whole frame is in the buffer and its CRC is right."""
-    end = position + header.frame_bytes
-    if end > len(buffer):
-        raise CorruptFrame(position, f"{header.frame_bytes} bytes, but the buffer ends before")
-    checksum = checksum_of(buffer, position + CRC_COVERAGE_START, end)
+    frame_end = byte_position + header.frame_bytes
+    if frame_end > len(buffer):
+        raise CorruptFrame(byte_position, f"{header.frame_bytes} bytes, but the buffer ends before")
+    checksum = checksum_of(buffer, byte_position + CRC_COVERAGE_START, frame_end)
     if checksum != header.frame_crc32c:
         raise CorruptFrame(
-            position, f"CRC32C is {checksum:#010x}, the frame says {header.frame_crc32c:#010x}"
+            byte_position, f"CRC32C is {checksum:#010x}, the frame says {header.frame_crc32c:#010x}"
         )
 
 
 def checksum_of(buffer: bytes, start: int, end: int) -> int:
     """Return the CRC32C of buffer[start:end]. The optional C extension computes it without a copy."""
-    codec = compiled_frames.codec
-    checksum: int | None = codec.checksum(buffer, start, end) if codec else None
+    compiled_codec = compiled_frames.codec
+    checksum: int | None = compiled_codec.checksum(buffer, start, end) if compiled_codec else None
     return google_crc32c.value(buffer[start:end]) if checksum is None else checksum
 
 
@@ -618,8 +662,10 @@ def extend_checksum(checksum: int, frame: bytes) -> int:
     The CRC in the batch's header must be correct. The optional C extension derives the result from that
     CRC, and so does not read a large batch again.
     """
-    codec = compiled_frames.codec
-    extended_checksum: int | None = codec.extend_checksum(checksum, frame) if codec else None
+    compiled_codec = compiled_frames.codec
+    extended_checksum: int | None = (
+        compiled_codec.extend_checksum(checksum, frame) if compiled_codec else None
+    )
     return google_crc32c.extend(checksum, frame) if extended_checksum is None else extended_checksum
 
 
@@ -629,16 +675,16 @@ def is_payload_intact(header: BatchHeader, payload: bytes) -> bool:
 
 
 def iterate_frames(
-    buffer: bytes, position: int = 0, end: int | None = None
+    buffer: bytes, byte_position: int = 0, end: int | None = None
 ) -> Iterator[tuple[int, BatchHeader]]:
-    """Yield the position and header of each frame in buffer[position:end].
+    """Yield the byte offset and the header of each frame in `buffer`, from byte `byte_position` up to `end`.
 
     Raises CorruptFrame unless that range holds only whole frames. CRCs are not checked.
     """
     stop = len(buffer) if end is None else end
-    while position < stop:
-        header = read_header(buffer, position)
-        if position + header.frame_bytes > stop:
-            raise CorruptFrame(position, "the buffer ends within the frame")
-        yield position, header
-        position += header.frame_bytes
+    while byte_position < stop:
+        header = read_header(buffer, byte_position)
+        if byte_position + header.frame_bytes > stop:
+            raise CorruptFrame(byte_position, "the buffer ends within the frame")
+        yield byte_position, header
+        byte_position += header.frame_bytes

@@ -82,7 +82,7 @@ VERSION_WITH_MULTIPLE_HUBS: Final = 20
 NEWEST_VERSION: Final = 20
 """The newest cluster version that this release supports.
 
-Before it uses a feature, code checks `MetadataState.cluster_version` instead.
+To decide whether it may use a feature, code must check `MetadataState.cluster_version`, not this.
 """
 
 

@@ -1,4 +1,4 @@
-"""Keeps a spreadsheet from evaluating what a user wrote as a formula."""
+"""Escapes the cells of CSV output, so that a spreadsheet does not evaluate their text as a formula."""
 
 import re
 from typing import Final
@@ -9,12 +9,12 @@ FORMULA_PATTERN: Final = "^[ \t\r\n]*[-+=@\uff0d\uff0b\uff1d\uff20]|^[\t\r]"
 Its syntax works in both Python and Arrow.
 """
 NUMBER_PATTERN: Final = r"^[-+]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|inf)$"
-TEXT_PREFIX: Final = "'"
+CSV_ESCAPE_PREFIX: Final = "'"
 _FORMULA, _NUMBER = re.compile(FORMULA_PATTERN), re.compile(NUMBER_PATTERN)
 
 
 def escape_csv_cell(value: object) -> object:
     """Put an apostrophe before text that could be a formula. Leave numbers and other values alone."""
     if isinstance(value, str) and _FORMULA.match(value) and not _NUMBER.fullmatch(value):
-        return TEXT_PREFIX + value
+        return CSV_ESCAPE_PREFIX + value
     return value

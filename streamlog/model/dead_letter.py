@@ -1,8 +1,8 @@
 """Writes and reads the headers that say where a dead letter came from and why it failed.
 
 A record that could not be processed is copied to another topic with its key, value, headers and
-timestamp. These headers follow its own. Their values are UTF-8 text, with numbers in decimal, so
-that any client can read them. `docs/internals/formats.md` specifies them.
+timestamp. The dead-letter headers are added after the record's own. Their values are UTF-8 text,
+with numbers in decimal, so any client can read them. `docs/internals/formats.md` specifies them.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def dead_letter_headers(
     Dead-letter headers from an earlier failure are replaced, so that they do not pile up when a
     record fails repeatedly.
     """
-    values = {
+    values_by_name = {
         "topic": topic,
         "partition": str(partition),
         "offset": str(offset),
@@ -56,7 +56,8 @@ def dead_letter_headers(
     }
     kept_headers = (header for header in own if not header[0].startswith(DLQ_HEADER_PREFIX))
     added_headers = (
-        (DLQ_HEADER_PREFIX + name, text.encode(errors="replace")) for name, text in values.items()
+        (DLQ_HEADER_PREFIX + name, text.encode(errors="replace"))
+        for name, text in values_by_name.items()
     )
     return (*kept_headers, *added_headers)
 
@@ -78,22 +79,27 @@ def parse_dead_letter_origin(headers: Iterable[Header], queue: str) -> DeadLette
 
     Other queues and producers may write to the same dead-letter topic.
     """
-    values = {
+    values_by_name = {
         name[len(DLQ_HEADER_PREFIX) :]: value or b""
         for name, value in headers
         if name.startswith(DLQ_HEADER_PREFIX)
     }
-    if values.get("queue") != queue.encode():
+    if values_by_name.get("queue") != queue.encode():
         return None
     try:
-        numbers = {name: int(values[name]) for name in _NUMERIC_HEADER_RANGES}
+        numbers_by_name = {name: int(values_by_name[name]) for name in _NUMERIC_HEADER_RANGES}
         origin = DeadLetterOrigin(
-            values["topic"][:255].decode(), values["error"].decode(), *numbers.values()
+            values_by_name["topic"][:255].decode(),
+            values_by_name["error"].decode(),
+            *numbers_by_name.values(),
         )
     except (KeyError, ValueError):
         return None
     return (
         origin
-        if all(numbers[name] in valid_range for name, valid_range in _NUMERIC_HEADER_RANGES.items())
+        if all(
+            numbers_by_name[name] in valid_range
+            for name, valid_range in _NUMERIC_HEADER_RANGES.items()
+        )
         else None
     )

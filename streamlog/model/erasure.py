@@ -1,4 +1,7 @@
-"""Defines the limits of an erasure, which the client and the node both check."""
+"""Defines the limits of an erasure, which permanently removes a topic's records with given keys.
+
+The client and the node both check these limits.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,10 @@ KEY_BYTES_MAX: Final = 512 << 10
 """The largest total size of the keys in one erasure."""
 REFERENCE_LENGTH_MAX: Final = 200
 _RECOGNIZABLE_KEY_BYTES_MIN: Final = 6
-"""The shortest key that is searched for inside a reference. A key such as 12 may occur by chance."""
+"""The shortest record key that is searched for inside the user's reference text for an erasure.
+
+That text must not reveal an erased key, but a shorter key, such as 12, may occur in it by chance.
+"""
 
 
 def why_reference_is_invalid(reference: str, keys: Sequence[bytes]) -> str | None:
@@ -24,9 +30,11 @@ def why_reference_is_invalid(reference: str, keys: Sequence[bytes]) -> str | Non
         return (
             f"the reference must be one line of at most {REFERENCE_LENGTH_MAX} printable characters"
         )
-    text = reference.encode()
-    if text and any(
-        key == text or (len(key) >= _RECOGNIZABLE_KEY_BYTES_MIN and key in text) for key in keys
+    encoded_reference = reference.encode()
+    if encoded_reference and any(
+        key == encoded_reference
+        or (len(key) >= _RECOGNIZABLE_KEY_BYTES_MIN and key in encoded_reference)
+        for key in keys
     ):
         return "the reference contains one of the keys, which the report must not reveal"
     return None

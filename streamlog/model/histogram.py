@@ -14,7 +14,10 @@ LATENCY_BOUNDS_MS: Final = (
     *(0.25, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 256.0, 512.0),
     *(1_000.0, 2_000.0, 4_000.0, 8_000.0, 16_000.0, 32_000.0),
 )
-"""The default bounds. They roughly double, from a fast flush to the longest timeout."""
+"""The default upper bounds of a latency histogram's buckets.
+
+They roughly double, from the time of a fast flush to the longest timeout.
+"""
 
 
 class Histogram:
@@ -30,7 +33,7 @@ class Histogram:
         self.bounds = tuple(bounds)
         self.counts = [0] * (len(self.bounds) + 1)
         self.total = 0.0
-        """Sum of all values."""
+        """The sum of all values that were added to the histogram."""
 
     def add(self, value: float) -> None:
         self.counts[bisect_left(self.bounds, value)] += 1
@@ -43,9 +46,9 @@ class Histogram:
 
     def cumulative_counts(self) -> list[tuple[float, int]]:
         """Return each bound with the number of values at or below it. The last bound is infinite."""
-        result: list[tuple[float, int]] = []
+        bounds_and_counts: list[tuple[float, int]] = []
         cumulative_count = 0
         for bound, count in zip((*self.bounds, float("inf")), self.counts, strict=True):
             cumulative_count += count
-            result.append((bound, cumulative_count))
-        return result
+            bounds_and_counts.append((bound, cumulative_count))
+        return bounds_and_counts

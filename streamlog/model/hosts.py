@@ -32,15 +32,15 @@ def is_loopback(host: str) -> bool:
         return False
 
 
-def is_allowed_host_header(header: str, names: Container[str] = ()) -> bool:
+def is_allowed_host_header(host_header: str, allowed_names: Container[str] = ()) -> bool:
     """Return whether an HTTP `Host` is an IP address, localhost or one of these lower-case names."""
-    host = header.lower()
+    host = host_header.lower()
     name, colon, port = host.rpartition(":")
     name = name if colon and port.isdigit() else host
     try:
         ipaddress.ip_address(name.removeprefix("[").removesuffix("]"))
     except ValueError:
-        return name == "localhost" or name in names
+        return name == "localhost" or name in allowed_names
     return True
 
 

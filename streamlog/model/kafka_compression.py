@@ -23,7 +23,10 @@ RECORDS_BYTES_MAX: Final = 60 * 1024 * 1024
 to a native batch adds.
 """
 BLOCKS_MAX: Final = 16_384
-"""The limit on compressed blocks. A smaller `bytes_max` lowers it in proportion."""
+"""The most compressed blocks that the records of one Kafka batch may consist of.
+
+It applies at a size limit of RECORDS_BYTES_MAX. A smaller `bytes_max` lowers it in proportion.
+"""
 
 _LZ4_MAGIC: Final = b"\x04\x22\x4d\x18"
 _LZ4_RATIO_MAX: Final = 255
@@ -36,17 +39,18 @@ def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -
         return payload
     import cramjam
 
-    readers = {
+    decompressors_by_codec = {
         CODEC_GZIP: _decompress_gzip,
         CODEC_SNAPPY: _decompress_snappy,
         CODEC_LZ4: _decompress_lz4,
         CODEC_ZSTD: _decompress_zstd,
     }
     _require_well_formed(
-        codec in readers, f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}"
+        codec in decompressors_by_codec,
+        f"codec is {codec}, allowed are {CODEC_NONE} to {CODEC_LZ4}",
     )
     try:
-        return readers[codec](payload, bytes_max)
+        return decompressors_by_codec[codec](payload, bytes_max)
     except (zlib.error, zstandard.ZstdError, cramjam.DecompressionError) as error:
         raise MalformedPayload(
             f"the records do not decompress to {bytes_max} bytes or fewer: {error}"
@@ -54,11 +58,12 @@ def decompress(payload: bytes, codec: int, bytes_max: int = RECORDS_BYTES_MAX) -
 
 
 def _decompress_gzip(payload: bytes, bytes_max: int) -> bytes:
-    stream = zlib.decompressobj(16 + zlib.MAX_WBITS)
-    decompressed_data = stream.decompress(payload, bytes_max + 1)
+    decompressor = zlib.decompressobj(16 + zlib.MAX_WBITS)
+    decompressed_data = decompressor.decompress(payload, bytes_max + 1)
     _check_size(len(decompressed_data), bytes_max)
     _require_well_formed(
-        stream.eof and not stream.unused_data, "the records are not one whole gzip member"
+        decompressor.eof and not decompressor.unused_data,
+        "the records are not one whole gzip member",
     )
     return decompressed_data
 
@@ -71,16 +76,16 @@ def _decompress_snappy(payload: bytes, bytes_max: int) -> bytes:
         blocks = []
         byte_position = len(_XERIAL_HEADER)
         for _ in _count_blocks_up_to_limit(bytes_max):
-            start = byte_position + 4
+            block_start = byte_position + 4
             byte_position = (
                 byte_position
                 + 4
                 + int.from_bytes(payload[byte_position : byte_position + 4], "big")
             )
             _require_well_formed(
-                start < byte_position <= len(payload), "a snappy block is cut short"
+                block_start < byte_position <= len(payload), "a snappy block is cut short"
             )
-            blocks.append(payload[start:byte_position])
+            blocks.append(payload[block_start:byte_position])
             if byte_position == len(payload):
                 break
     _check_size(sum(map(snappy.decompress_raw_len, blocks)), bytes_max)
@@ -118,9 +123,9 @@ def _decompress_lz4(payload: bytes, bytes_max: int) -> bytes:
 
 def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
     _require_well_formed(payload.startswith(ZSTD_MAGIC), "the records are not a zstd frame")
-    frame = zstandard.get_frame_parameters(payload)
-    if frame.content_size != zstandard.CONTENTSIZE_UNKNOWN:
-        _check_size(frame.content_size, bytes_max)
+    frame_parameters = zstandard.get_frame_parameters(payload)
+    if frame_parameters.content_size != zstandard.CONTENTSIZE_UNKNOWN:
+        _check_size(frame_parameters.content_size, bytes_max)
     byte_position = zstandard.frame_header_size(payload)
     output_bytes_max = 0
     for _ in _count_blocks_up_to_limit(bytes_max):
@@ -131,7 +136,7 @@ def _decompress_zstd(payload: bytes, bytes_max: int) -> bytes:
         if block_header & 1 or byte_position >= len(payload):
             break
     _require_well_formed(
-        byte_position + 4 * frame.has_checksum == len(payload),
+        byte_position + 4 * frame_parameters.has_checksum == len(payload),
         "the records are not one whole zstd frame",
     )
     return zstandard.decompress(payload, max_output_size=min(output_bytes_max, bytes_max))

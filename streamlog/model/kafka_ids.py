@@ -20,17 +20,17 @@ def topic_uuid(cluster_id: int, topic_id: int) -> bytes:
     return (2**62 + cluster_id % 2**62).to_bytes(8) + topic_id.to_bytes(8)
 
 
-def native_cluster_id(text: str, uuid: bytes) -> str | None:
+def native_cluster_id(kafka_cluster_id: str, kafka_topic_uuid: bytes) -> str | None:
     """Convert a Kafka cluster id to streamlog's hexadecimal form, or return None for another system.
 
-    `uuid` is the id of any topic of the cluster. It reveals whether the cluster runs streamlog, whose
+    `kafka_topic_uuid` is the id of any topic of the cluster. It reveals whether the cluster runs streamlog, whose
     topic UUIDs are derived from the cluster id.
     """
-    if not re.fullmatch(r"[A-Za-z0-9_-]{22}", text):
+    if not re.fullmatch(r"[A-Za-z0-9_-]{22}", kafka_cluster_id):
         return None
-    cluster_id_bytes = urlsafe_b64decode(text + "==")
+    cluster_id_bytes = urlsafe_b64decode(kafka_cluster_id + "==")
     return (
         cluster_id_bytes.hex()
-        if uuid[:8] == topic_uuid(int.from_bytes(cluster_id_bytes), 0)[:8]
+        if kafka_topic_uuid[:8] == topic_uuid(int.from_bytes(cluster_id_bytes), 0)[:8]
         else None
     )

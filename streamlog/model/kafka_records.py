@@ -72,9 +72,9 @@ def deltas_of(header: BatchHeader, payload: bytes) -> Iterator[tuple[int, int]]:
     encoded_records = decompress(payload, header.codec)
     byte_position = 0
     for offset_delta in range(header.record_count):
-        size, start = _read_varint(encoded_records, byte_position)
-        yield offset_delta, _read_varint(encoded_records, start + 1)[0]
-        byte_position = start + size
+        record_size_bytes, record_start = _read_varint(encoded_records, byte_position)
+        yield offset_delta, _read_varint(encoded_records, record_start + 1)[0]
+        byte_position = record_start + record_size_bytes
 
 
 def read_kafka_records(
@@ -82,11 +82,11 @@ def read_kafka_records(
 ) -> Iterator[tuple[KafkaRecord, int]]:
     """Yield each record from `byte_position` on, with the position after it. Raises MalformedPayload."""
     while byte_position < len(encoded_records):
-        size, start = _read_varint(encoded_records, byte_position)
-        attributes, byte_position = _read_varint(encoded_records, start)
+        record_size_bytes, record_start = _read_varint(encoded_records, byte_position)
+        attributes, byte_position = _read_varint(encoded_records, record_start)
         if attributes:
             raise MalformedPayload(
-                f"a record has the attributes {encoded_records[start]:#x}, allowed is 0"
+                f"a record has the attributes {encoded_records[record_start]:#x}, allowed is 0"
             )
         timestamp_delta_ms, byte_position = _read_varint(encoded_records, byte_position)
         offset_delta, byte_position = _read_varint(encoded_records, byte_position)
@@ -104,25 +104,25 @@ def read_kafka_records(
             if name is None:
                 raise MalformedPayload("a header's name is null; it may be empty, but not null")
             headers.append((name.decode(errors="replace"), header_value))
-        if byte_position - start != size:
+        if byte_position - record_start != record_size_bytes:
             raise MalformedPayload(
-                f"a record of {byte_position - start} bytes says that it has {size}"
+                f"a record of {byte_position - record_start} bytes says that it has {record_size_bytes}"
             )
         yield KafkaRecord(offset_delta, timestamp_delta_ms, key, value, headers), byte_position
 
 
-def check_kafka_records(encoded_records: bytes, count: int) -> tuple[int, int]:
+def check_kafka_records(encoded_records: bytes, expected_count: int) -> tuple[int, int]:
     """Validate the records, and return their smallest and largest timestamp delta.
 
-    Raises MalformedPayload unless there are exactly `count` records, numbered from 0. `count` must
+    Raises MalformedPayload unless there are exactly `expected_count` records, numbered from 0. `expected_count` must
     be at least 1.
     """
     parsed_count = 0
     min_delta_ms = 2**63
     max_delta_ms = -(2**63)
     for record, _ in read_kafka_records(encoded_records):
-        if parsed_count == count:
-            raise MalformedPayload(f"the batch says {count} records, and has more")
+        if parsed_count == expected_count:
+            raise MalformedPayload(f"the batch says {expected_count} records, and has more")
         if record.offset_delta != parsed_count:
             raise MalformedPayload(
                 f"record {parsed_count} has the offset delta {record.offset_delta}, it must be {parsed_count}"
@@ -130,8 +130,8 @@ def check_kafka_records(encoded_records: bytes, count: int) -> tuple[int, int]:
         parsed_count += 1
         min_delta_ms = min(min_delta_ms, record.timestamp_delta_ms)
         max_delta_ms = max(max_delta_ms, record.timestamp_delta_ms)
-    if parsed_count != count:
-        raise MalformedPayload(f"the batch says {count} records, and has {parsed_count}")
+    if parsed_count != expected_count:
+        raise MalformedPayload(f"the batch says {expected_count} records, and has {parsed_count}")
     return min_delta_ms, max_delta_ms
 
 
@@ -178,13 +178,13 @@ def encode_kafka_record(record: KafkaRecord) -> bytes:
         b"\0",
         zigzag_varint(record.timestamp_delta_ms),
         zigzag_varint(record.offset_delta),
-        _sized(record.key),
-        _sized(record.value),
+        _with_length_prefix(record.key),
+        _with_length_prefix(record.value),
         zigzag_varint(len(record.headers)),
     ]
     for name, value in record.headers:
-        fields += _sized(name.encode()), _sized(value)
-    return _sized(b"".join(fields))
+        fields += _with_length_prefix(name.encode()), _with_length_prefix(value)
+    return _with_length_prefix(b"".join(fields))
 
 
 def _to_native_record(record: KafkaRecord, offset_delta: int) -> Record:
@@ -222,5 +222,5 @@ def _read_bytes(encoded_records: bytes, byte_position: int) -> tuple[bytes | Non
     return encoded_records[byte_position : byte_position + size], byte_position + size
 
 
-def _sized(content: bytes | None) -> bytes:
+def _with_length_prefix(content: bytes | None) -> bytes:
     return zigzag_varint(-1) if content is None else zigzag_varint(len(content)) + content

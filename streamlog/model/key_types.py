@@ -1,4 +1,4 @@
-"""Defines the keys and signatures that a certificate may have, so that both TLS libraries can use it.
+"""Defines the certificate key types and signature algorithms that both OpenSSL and BoringSSL support.
 
 gRPC brings its own TLS library, BoringSSL, which supports fewer algorithms than the OpenSSL behind
 Python's `ssl`. It loads some certificates that it then cannot use, and just closes each connection.
@@ -54,7 +54,10 @@ _PSS_SALT_BYTES: Final = {
     "608648016503040202": 48,
     "608648016503040203": 64,
 }
-"""The only salt length that is supported, for SHA-256, SHA-384 and SHA-512."""
+"""The only supported salt length of an RSA-PSS signature, by the object identifier of its hash.
+
+The hashes are SHA-256, SHA-384 and SHA-512.
+"""
 _DER_SEQUENCE_TAG: Final = 0x30
 _DER_CONTEXT_TAG_0: Final = 0xA0
 _DER_CONTEXT_TAG_2: Final = 0xA2
@@ -64,9 +67,9 @@ def key_type(certificate: bytes) -> str:
     """Return the type of the certificate's key, such as "RSA" or "ECDSA P-521"."""
     try:
         _, public_key = _signed_certificate_fields(certificate)[5]
-        (_, algorithm), *parameters = _split_der_elements(_split_der_elements(public_key)[0][1])
-        if algorithm.hex() != _ELLIPTIC_CURVE:
-            return _KEY_TYPE_BY_OID.get(algorithm.hex(), "unknown")
+        (_, algorithm_oid), *parameters = _split_der_elements(_split_der_elements(public_key)[0][1])
+        if algorithm_oid.hex() != _ELLIPTIC_CURVE:
+            return _KEY_TYPE_BY_OID.get(algorithm_oid.hex(), "unknown")
         tag, curve = parameters[0]
     except IndexError:
         raise ValueError("the certificate has no public key") from None
@@ -78,17 +81,19 @@ def key_type(certificate: bytes) -> str:
 def has_supported_signature(certificate: bytes) -> bool:
     """Return whether both OpenSSL and BoringSSL support the certificate's signature algorithm."""
     try:
-        (_, algorithm), *parameters = _split_der_elements(
+        (_, algorithm_oid), *parameters = _split_der_elements(
             _signed_certificate_fields(certificate)[1][1]
         )
-        if algorithm.hex() != _RSA_PSS:
-            return algorithm.hex() in _SUPPORTED_SIGNATURE_OIDS
-        options = {
+        if algorithm_oid.hex() != _RSA_PSS:
+            return algorithm_oid.hex() in _SUPPORTED_SIGNATURE_OIDS
+        pss_parameters_by_tag = {
             tag: _split_der_elements(value)[0][1]
             for tag, value in _split_der_elements(parameters[0][1])
         }
-        _, hash_ = _split_der_elements(options[_DER_CONTEXT_TAG_0])[0]
-        return _PSS_SALT_BYTES[hash_.hex()] == int.from_bytes(options[_DER_CONTEXT_TAG_2])
+        _, hash_oid = _split_der_elements(pss_parameters_by_tag[_DER_CONTEXT_TAG_0])[0]
+        return _PSS_SALT_BYTES[hash_oid.hex()] == int.from_bytes(
+            pss_parameters_by_tag[_DER_CONTEXT_TAG_2]
+        )
     except LookupError:
         return False
 
@@ -112,15 +117,15 @@ def _signed_certificate_fields(certificate: bytes) -> list[tuple[int, bytes]]:
 def _split_der_elements(data: bytes) -> list[tuple[int, bytes]]:
     """Split DER into the tag and the content of each element. Raises IndexError if it is cut off."""
     elements = []
-    position = 0
-    while position < len(data):
-        tag = data[position]
-        length = data[position + 1]
-        position += 2
+    byte_position = 0
+    while byte_position < len(data):
+        tag = data[byte_position]
+        length = data[byte_position + 1]
+        byte_position += 2
         if length & 0x80:
-            width = length & 0x7F
-            length = int.from_bytes(data[position : position + width])
-            position += width
-        elements.append((tag, data[position : position + length]))
-        position += length
+            length_field_bytes = length & 0x7F
+            length = int.from_bytes(data[byte_position : byte_position + length_field_bytes])
+            byte_position += length_field_bytes
+        elements.append((tag, data[byte_position : byte_position + length]))
+        byte_position += length
     return elements

@@ -11,13 +11,13 @@ class NodeSecurity:
     """A node's effective security settings and the state of its certificates."""
 
     peer_tls: str
-    """One of off, optional and required."""
+    """Whether the node uses TLS with other nodes: "off", "optional" or "required"."""
     authentication: str
-    """One of off, optional and required."""
+    """Whether clients must log in to the node: "off", "optional" or "required"."""
     listeners: Mapping[str, str]
     """The protocol of each listener, by name. The listener of `bind` is named "clients"."""
     certificate_expires_at_ms: int = 0
-    """When the first certificate expires, in Unix milliseconds, or 0 if the node has none."""
+    """When the earliest of the node's certificates expires, in Unix milliseconds, or 0 if it has none."""
     renewal_due: bool = False
     """Whether a certificate expires soon or has expired."""
     refused_certificate: str = ""

@@ -26,5 +26,5 @@ def add(bounds: list[int], start: int, end: int) -> None:
 
 def below(bounds: Sequence[int], end: int) -> list[int]:
     """Return the ranges in `bounds`, a list [start, end, start, ...], cut off at the offset `end`."""
-    count = bisect_left(bounds, end)
-    return [*bounds[:count], *[end] * (count % 2)]
+    kept_bound_count = bisect_left(bounds, end)
+    return [*bounds[:kept_bound_count], *[end] * (kept_bound_count % 2)]

@@ -1,11 +1,11 @@
-"""Parses positions in a log as people write them: start, end, 42, -10, -15m, 2026-01-31,
-@1767225600000.
+"""Parses positions in a log as people write them, such as start, 42, -10, -15m or 2026-01-31.
 
-The command line and the console share this module. The parsers take these arguments:
+A Unix time in milliseconds is written as @1767225600000. The command line and the console share
+this module. The parsers take these arguments:
 
     field: The name of the option or input, for error messages.
     now_ms: The time that relative times count back from.
-    zoned: A function that adds a time zone to a time that was written without one.
+    add_zone: A function that adds a time zone to a time that was written without one.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from streamlog.model.time_units import check_is_milliseconds
 RANGES_SHOWN_MAX: Final = 5
 OFFSET_MAX: Final = 2**63 - 1
 TIME_MS_MAX: Final = 253_402_300_799_999
-"""The end of the year 9999."""
+"""The latest time that a user may give, in Unix milliseconds. It is the end of the year 9999."""
 POSITION_KEYWORDS: Final[dict[str, Literal["start", "end"]]] = {
     **dict.fromkeys(("start", "earliest", "beginning", "oldest"), "start"),
     **dict.fromkeys(("end", "latest", "newest"), "end"),
@@ -62,7 +62,7 @@ class PositionSpec:
     number: int = 0
 
 
-def parse_position(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> PositionSpec:
+def parse_position(option_name: str, text: str, now_ms: int, add_zone: AddTimeZone) -> PositionSpec:
     """Parse a log position as a user writes it, such as start, end, 42, -10, -15m or 2026-01-31.
 
     Raises ValueError with a message that lists the accepted forms.
@@ -72,16 +72,16 @@ def parse_position(field: str, text: str, now_ms: int, add_zone: AddTimeZone) ->
     if re.fullmatch(r"-?[0-9]{1,19}", text) and abs(int(text)) <= OFFSET_MAX:
         return PositionSpec("last" if text.startswith("-") else "offset", abs(int(text)))
     if re.fullmatch(r"@[0-9]{1,19}", text):
-        check_is_milliseconds(field, int(text[1:]))
+        check_is_milliseconds(option_name, int(text[1:]))
     try:
-        return PositionSpec("time", parse_time_ms(field, text, now_ms, add_zone))
+        return PositionSpec("time", parse_time_ms(option_name, text, now_ms, add_zone))
     except ValueError:
         if text.startswith("@"):
             raise
-        raise ValueError(f"{field} {text!r} is none of {POSITION_FORMS_HELP}") from None
+        raise ValueError(f"{option_name} {text!r} is none of {POSITION_FORMS_HELP}") from None
 
 
-def parse_time_ms(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> int:
+def parse_time_ms(option_name: str, text: str, now_ms: int, add_zone: AddTimeZone) -> int:
     """Parse a time as a user writes it, such as -15m, 2026-01-31 or @now, into Unix milliseconds.
 
     A Unix timestamp needs a leading @, because a bare number means an offset. Raises ValueError if the
@@ -103,7 +103,7 @@ def parse_time_ms(field: str, text: str, now_ms: int, add_zone: AddTimeZone) -> 
             moment = datetime.fromisoformat(time_text)
             time_ms = int((moment if moment.tzinfo else add_zone(moment)).timestamp() * 1_000)
     if time_ms is None or not 0 <= time_ms <= TIME_MS_MAX:
-        raise ValueError(f"{field} {text!r} is not a time. Use {TIME_FORMS_HELP}")
+        raise ValueError(f"{option_name} {text!r} is not a time. Use {TIME_FORMS_HELP}")
     return time_ms
 
 

@@ -28,8 +28,8 @@ _V1_LINE_BYTES_MAX: Final = 107
 _V1_ADDRESS_FAMILIES: Final = {"TCP4": IPv4Address, "TCP6": IPv6Address}
 _V2_SIGNATURE: Final = b"\r\n\r\n\0\r\nQUIT\n"
 _V2_FIXED_BYTES: Final = 16
-_LOCAL = 0x20
-_PROXIED = 0x21
+_V2_LOCAL_COMMAND = 0x20
+_V2_PROXY_COMMAND = 0x21
 _V2_ADDRESS_FAMILIES: Final = {0x11: (IPv4Address, 4), 0x21: (IPv6Address, 16)}
 
 
@@ -61,20 +61,20 @@ def parse_header(data: bytes) -> ProxyHeader | None:
 
 
 def _parse_text_header(data: bytes) -> ProxyHeader | None:
-    line, end, _ = data[:_V1_LINE_BYTES_MAX].partition(b"\r\n")
-    if not end:
+    line, line_ending, _ = data[:_V1_LINE_BYTES_MAX].partition(b"\r\n")
+    if not line_ending:
         if len(data) < _V1_LINE_BYTES_MAX:
             return None
         raise ValueError(f"its PROXY line is longer than {_V1_LINE_BYTES_MAX} bytes")
-    size = len(line) + len(end)
+    size_bytes = len(line) + len(line_ending)
     try:
         _, family, *fields = line.decode("ascii").split(" ")
         if family == "UNKNOWN":
-            return ProxyHeader(size, None)
+            return ProxyHeader(size_bytes, None)
         host, _, port, _ = fields
         # Python accepts any text as the zone of an IPv6 address, and the host goes into logs.
         if "%" not in host and port.isdigit() and int(port) < 1 << 16:
-            return ProxyHeader(size, (str(_V1_ADDRESS_FAMILIES[family](host)), int(port)))
+            return ProxyHeader(size_bytes, (str(_V1_ADDRESS_FAMILIES[family](host)), int(port)))
     except (KeyError, ValueError):
         pass
     raise ValueError("its PROXY line does not name a TCP4 or TCP6 client")
@@ -85,18 +85,18 @@ def _parse_binary_header(data: bytes) -> ProxyHeader | None:
         return None
     command = data[12]
     family = data[13]
-    size = _V2_FIXED_BYTES + int.from_bytes(data[14:16])
-    if command not in (_LOCAL, _PROXIED):
+    size_bytes = _V2_FIXED_BYTES + int.from_bytes(data[14:16])
+    if command not in (_V2_LOCAL_COMMAND, _V2_PROXY_COMMAND):
         raise ValueError("its PROXY header has an unknown version or command")
-    if size > HEADER_BYTES_MAX:
+    if size_bytes > HEADER_BYTES_MAX:
         raise ValueError(f"its PROXY header is longer than {HEADER_BYTES_MAX} bytes")
-    if len(data) < size:
+    if len(data) < size_bytes:
         return None
-    if command == _LOCAL or family not in _V2_ADDRESS_FAMILIES:
-        return ProxyHeader(size, None)
-    address, width = _V2_ADDRESS_FAMILIES[family]
-    fields = data[_V2_FIXED_BYTES:size]
-    if len(fields) < 2 * width + 4:
+    if command == _V2_LOCAL_COMMAND or family not in _V2_ADDRESS_FAMILIES:
+        return ProxyHeader(size_bytes, None)
+    address_class, address_bytes = _V2_ADDRESS_FAMILIES[family]
+    address_block = data[_V2_FIXED_BYTES:size_bytes]
+    if len(address_block) < 2 * address_bytes + 4:
         raise ValueError("its PROXY header is too short for its addresses")
-    port = int.from_bytes(fields[2 * width : 2 * width + 2])
-    return ProxyHeader(size, (str(address(fields[:width])), port))
+    port = int.from_bytes(address_block[2 * address_bytes : 2 * address_bytes + 2])
+    return ProxyHeader(size_bytes, (str(address_class(address_block[:address_bytes])), port))

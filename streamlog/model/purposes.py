@@ -1,7 +1,8 @@
-"""Says what the setting `purpose` means, and what it is for topics from before cluster version 18.
+"""Handles the topic setting `purpose`, which says whether a topic stores a queue or a Redis stream.
 
-Those are recognized by the unusual segment sizes with which they were created. Raising the cluster
-version, or restoring such a topic, gives it the setting.
+Topics from before cluster version 18 lack the setting. Their purpose is inferred from the unusual
+segment sizes with which they were created. Raising the cluster version, or restoring such a topic,
+gives it the setting.
 """
 
 from __future__ import annotations

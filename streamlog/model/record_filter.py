@@ -16,8 +16,9 @@ from streamlog.v1.record_pb2 import Record
 
 CONDITIONS_MAX: Final = 32
 KEY_WORDS_MAX: Final = 32
-"""The most words in a key pattern. A key is split into at most this many, and its last word takes
-the rest.
+"""The most dot-separated words in a filter's key pattern.
+
+A record's key is also split into at most this many words. The last takes the rest of the key.
 """
 NUMBER_BYTES_MAX: Final = 64
 _DECIMAL: Final = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?")
@@ -115,20 +116,26 @@ def indexable_conditions(
     The second list may be empty. A record that meets the conditions may still fail the filter, because
     they do not capture all of a key pattern.
     """
-    parts = record_filter.key_pattern.encode().split(b".") if record_filter.key_pattern else []
-    hash_indexes = [index for index, part in enumerate(parts) if part == b"#"] or [len(parts)]
+    pattern_words = (
+        record_filter.key_pattern.encode().split(b".") if record_filter.key_pattern else []
+    )
+    hash_wildcard_indexes = [
+        index for index, pattern_word in enumerate(pattern_words) if pattern_word == b"#"
+    ] or [len(pattern_words)]
     required_conditions = []
-    for index, part in enumerate(parts):
+    for index, pattern_word in enumerate(pattern_words):
         subject = (
             index
-            if index < hash_indexes[0]
-            else index - len(parts)
-            if index > hash_indexes[-1]
+            if index < hash_wildcard_indexes[0]
+            else index - len(pattern_words)
+            if index > hash_wildcard_indexes[-1]
             else None
         )
-        if part not in (b"#", b"*"):
-            kind = ComparisonKind.PREFIX if part.endswith(b"*") else ComparisonKind.EQUAL
-            required_conditions.append(FilterCondition(kind, subject, part.removesuffix(b"*")))
+        if pattern_word not in (b"#", b"*"):
+            kind = ComparisonKind.PREFIX if pattern_word.endswith(b"*") else ComparisonKind.EQUAL
+            required_conditions.append(
+                FilterCondition(kind, subject, pattern_word.removesuffix(b"*"))
+            )
     required_conditions += map(_to_filter_condition, record_filter.all_of)
     required_conditions += (
         _to_filter_condition(condition, is_negated=True) for condition in record_filter.none_of
@@ -170,24 +177,28 @@ def _split_key(key: bytes) -> list[bytes]:
 
 
 def _key_matches(pattern: bytes, key: bytes) -> bool:
-    words = _split_key(key)
+    key_words = _split_key(key)
     matched_word_counts = [0]  # The numbers of words that the pattern so far can match, ascending.
-    for part in pattern.split(b"."):
-        if part == b"#":
-            matched_word_counts = list(range(matched_word_counts[0], len(words) + 1))
+    for pattern_word in pattern.split(b"."):
+        if pattern_word == b"#":
+            matched_word_counts = list(range(matched_word_counts[0], len(key_words) + 1))
         elif not (
             matched_word_counts := [
                 count + 1
                 for count in matched_word_counts
-                if count < len(words) and _word_matches(part, words[count])
+                if count < len(key_words) and _word_matches(pattern_word, key_words[count])
             ]
         ):
             return False
-    return matched_word_counts[-1] == len(words)
+    return matched_word_counts[-1] == len(key_words)
 
 
-def _word_matches(part: bytes, word: bytes) -> bool:
-    return word.startswith(part[:-1]) if part.endswith(b"*") else word == part
+def _word_matches(pattern_word: bytes, key_word: bytes) -> bool:
+    return (
+        key_word.startswith(pattern_word[:-1])
+        if pattern_word.endswith(b"*")
+        else key_word == pattern_word
+    )
 
 
 def _header_condition_holds(condition: HeaderCondition, record: Record) -> bool:

@@ -46,13 +46,20 @@ KAFKA_HEADERS_MAX: Final = 65_536
 """
 
 _MESSAGE_TAGS: Final = b"\x0a\x8a\x1a\x9a"
-"""The bytes with which a serialized record or header can begin. A tag may be a padded varint."""
+"""The first bytes of the Protobuf tags that introduce a record or a header in a serialized RecordSet.
+
+Counting these bytes gives an upper bound on the records and headers. Each tag is listed twice,
+because it may also be written as a padded varint.
+"""
 _UNCHECKED_MESSAGES_MAX: Final = 1 << 19
 """The most records and headers that are parsed without being counted first. They take about 50 MiB.
 """
-_EXTRA_HEADERS_MAX: Final = _UNCHECKED_MESSAGES_MAX + KAFKA_HEADERS_MAX
-"""How many headers the records of a stored payload may have beyond HEADERS_MAX each, in total. A
-payload that was converted from Kafka's format holds at most 1 MiB of records, and one more record."""
+_EXTRA_HEADERS_PER_PAYLOAD_MAX: Final = _UNCHECKED_MESSAGES_MAX + KAFKA_HEADERS_MAX
+"""How many headers a stored payload's records may have in total, beyond HEADERS_MAX for each record.
+
+This allows for a payload that was converted from Kafka's format, which permits more headers. Such a
+payload holds at most 1 MiB of records, and one more record.
+"""
 _SCAN_RECORD_FROM_BYTES: Final = 256 * 1024
 """The record size from which headers are counted by scanning fields. Smaller records are parsed."""
 _BYTES_BY_WIRE_TYPE: Final = {1: 8, 5: 4}
@@ -146,21 +153,23 @@ def _decompress_zstd(
     if payload[:4] != ZSTD_MAGIC:
         raise MalformedPayload("the payload is not a zstd frame")
     try:
-        frame = zstandard.get_frame_parameters(payload[:_FRAME_HEADER_BYTES_MAX])
+        frame_parameters = zstandard.get_frame_parameters(payload[:_FRAME_HEADER_BYTES_MAX])
     except zstandard.ZstdError as error:
         raise MalformedPayload(f"the zstd frame header is malformed: {error}") from None
-    if frame.content_size != uncompressed_bytes:
+    if frame_parameters.content_size != uncompressed_bytes:
         # An unknown size reads as 2^64 - 1, so it ends here too.
         raise MalformedPayload(
-            f"the zstd frame says a content of {frame.content_size} bytes, "
+            f"the zstd frame says a content of {frame_parameters.content_size} bytes, "
             f"uncompressed_bytes says {uncompressed_bytes}"
         )
-    if frame.window_size > WINDOW_BYTES_MAX:
+    if frame_parameters.window_size > WINDOW_BYTES_MAX:
         raise MalformedPayload(
-            f"the zstd window is {frame.window_size} bytes, at most {WINDOW_BYTES_MAX}"
+            f"the zstd window is {frame_parameters.window_size} bytes, at most {WINDOW_BYTES_MAX}"
         )
-    if frame.dict_id != 0:
-        raise MalformedPayload(f"the zstd frame needs dictionary {frame.dict_id}; none is allowed")
+    if frame_parameters.dict_id != 0:
+        raise MalformedPayload(
+            f"the zstd frame needs dictionary {frame_parameters.dict_id}; none is allowed"
+        )
     try:
         return decompressor.decompress(payload, allow_extra_data=False)
     except zstandard.ZstdError as error:
@@ -173,7 +182,7 @@ def decode_payload(
     uncompressed_bytes: int,
     decompressor: zstandard.ZstdDecompressor,
     *,
-    spare_headers: int = _EXTRA_HEADERS_MAX,
+    spare_headers: int = _EXTRA_HEADERS_PER_PAYLOAD_MAX,
 ) -> record_pb2.RecordSet:
     """Decompress and parse a batch's payload into its records. Raises MalformedPayload.
 
@@ -188,7 +197,7 @@ def decode_payload(
         raise MalformedPayload(f"the payload is not a RecordSet: {error}") from None
 
 
-def _check_record_and_header_counts(serialized_records: bytes, spare_headers: int) -> None:
+def _check_record_and_header_counts(serialized_records: bytes, extra_header_allowance: int) -> None:
     """Raise MalformedPayload if a payload has so many records or headers that parsing takes gigabytes.
 
     An ordinary payload passes a quick test, without any work per record.
@@ -203,17 +212,17 @@ def _check_record_and_header_counts(serialized_records: bytes, spare_headers: in
     for record in _iterate_field_values(serialized_records, RECORDS_PER_BATCH_MAX, "records"):
         if len(record) >= _SCAN_RECORD_FROM_BYTES:
             fields = _iterate_field_values(
-                record, 2 * HEADERS_MAX + spare_headers, "fields in a record"
+                record, 2 * HEADERS_MAX + extra_header_allowance, "fields in a record"
             )
-            spare_headers -= max(0, sum(1 for _ in fields) - 2 * HEADERS_MAX)
+            extra_header_allowance -= max(0, sum(1 for _ in fields) - 2 * HEADERS_MAX)
             continue
         header_count = len(record_pb2.Record.FromString(record).headers)
-        header_count_max = HEADERS_MAX + spare_headers
+        header_count_max = HEADERS_MAX + extra_header_allowance
         if header_count > header_count_max:
             raise MalformedPayload(
                 f"a record has {header_count} headers, at most {header_count_max}"
             )
-        spare_headers -= max(0, header_count - HEADERS_MAX)
+        extra_header_allowance -= max(0, header_count - HEADERS_MAX)
 
 
 def _iterate_field_values(
@@ -228,12 +237,12 @@ def _iterate_field_values(
     raise MalformedPayload(f"the payload has more than {count_max} {field_description}")
 
 
-def read_field(content: bytes, position: int) -> tuple[int, int, int]:
-    """Return the tag of the Protobuf field at `position`, and the start and end of its value.
+def read_field(content: bytes, byte_position: int) -> tuple[int, int, int]:
+    """Return the tag of the Protobuf field at `byte_position`, and the start and end of its value.
 
     If the field is truncated, the end lies beyond the content. Raises MalformedPayload.
     """
-    tag, start = _read_varint(content, position)
+    tag, start = _read_varint(content, byte_position)
     if (wire_type := tag & 7) == 2:
         length, start = _read_varint(content, start)
         return tag, start, start + length
@@ -242,14 +251,14 @@ def read_field(content: bytes, position: int) -> tuple[int, int, int]:
     return tag, start, start + _BYTES_BY_WIRE_TYPE.get(wire_type, 0)
 
 
-def _read_varint(content: bytes, position: int) -> tuple[int, int]:
+def _read_varint(content: bytes, byte_position: int) -> tuple[int, int]:
     value = shift = 0
-    while position < len(content):
-        byte = content[position]
+    while byte_position < len(content):
+        byte = content[byte_position]
         value |= (byte & 0x7F) << shift
-        position += 1
+        byte_position += 1
         if byte < 0x80:
-            return value, position
+            return value, byte_position
         if (shift := shift + 7) > 63:
             raise MalformedPayload("the payload has a varint of more than 10 bytes")
     return value, len(content) + 1

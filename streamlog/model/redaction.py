@@ -26,9 +26,10 @@ _LOGIN_WITH_SPACES: Final = re.compile(
 )
 _PORT: Final = re.compile(r"[0-9]{1,5}\b")
 _PASSWORD_SPACES_MAX: Final = 2
-"""The most spaces in a password before a host that looks like an e-mail domain.
+"""The most spaces that a URL's password may have if the host after it looks like an e-mail domain.
 
-With more spaces, the text counts as a sentence.
+With more spaces, the text is taken for a sentence with a URL and an e-mail address, and is not
+redacted.
 """
 _ORACLE_LOGIN: Final = re.compile(
     r"""(jdbc:oracle:\w{1,10}:)[^\s/@:]{1,130}+/
@@ -86,13 +87,15 @@ def redact_and_truncate(text: str, characters_max: int) -> str:
 
     A secret that the cut divides is redacted too.
     """
-    start = text[:characters_max]
+    kept_text = text[:characters_max]
     # A login is recognized by its end, so an end that was cut off is put back for the moment.
-    end = "@" if text.find("@", characters_max) >= 0 else ""
-    addresses = _GO_DSN_ADDRESS.finditer(text, max(0, characters_max - len("@unix(")))
-    if any(address.end() > characters_max for address in addresses):
-        end = "@tcp("
-    return redact_urls(start + end).removesuffix(end)[:characters_max]
+    restored_login_end = "@" if text.find("@", characters_max) >= 0 else ""
+    dsn_address_matches = _GO_DSN_ADDRESS.finditer(text, max(0, characters_max - len("@unix(")))
+    if any(dsn_address_match.end() > characters_max for dsn_address_match in dsn_address_matches):
+        restored_login_end = "@tcp("
+    return redact_urls(kept_text + restored_login_end).removesuffix(restored_login_end)[
+        :characters_max
+    ]
 
 
 def is_secret_name(name: str) -> bool:
@@ -100,38 +103,40 @@ def is_secret_name(name: str) -> bool:
     return _SECRET_NAME.search(name) is not None
 
 
-def _redact_url_password_with_spaces(login: re.Match[str]) -> str:
+def _redact_url_password_with_spaces(login_match: re.Match[str]) -> str:
     """Return the replacement for a matched `://user:password@host` whose password contains spaces.
 
     The match is returned unchanged if it looks like a URL followed by an e-mail address instead.
     """
-    password = login["password"]
+    password = login_match["password"]
     if _PORT.match(password):
-        is_login = bool(login["path"]) and "/" not in password
+        is_login = bool(login_match["path"]) and "/" not in password
     else:
-        may_be_mail = "." in login["host"] and not (login["port"] or login["path"])
-        is_login = not may_be_mail or password.count(" ") <= _PASSWORD_SPACES_MAX
-    return f"://{REDACTED}" if is_login else login[0]
+        may_be_email_address = "." in login_match["host"] and not (
+            login_match["port"] or login_match["path"]
+        )
+        is_login = not may_be_email_address or password.count(" ") <= _PASSWORD_SPACES_MAX
+    return f"://{REDACTED}" if is_login else login_match[0]
 
 
-def _redact_go_dsn_password(word: re.Match[str]) -> str:
-    user, _, text_after_user = word[0].partition(":")
+def _redact_go_dsn_password(word_match: re.Match[str]) -> str:
+    user, _, text_after_user = word_match[0].partition(":")
     password_end = max(
         (address.start() for address in _GO_DSN_ADDRESS.finditer(text_after_user)), default=0
     )
     is_url = text_after_user.startswith(("//", "\\/\\/")) or user.endswith("jdbc")
     if not password_end or is_url or text_after_user.endswith(REDACTED, 0, password_end):
-        return word[0]
+        return word_match[0]
     return f"{user}:{REDACTED}{text_after_user[password_end:]}"
 
 
-def _redact_url_login(url: re.Match[str]) -> str:
-    separator, text_after_scheme = url.groups()
+def _redact_url_login(url_match: re.Match[str]) -> str:
+    separator, text_after_scheme = url_match.groups()
     authority = _AUTHORITY.findall(text_after_scheme[: text_after_scheme.rfind("@") + 1])[0]
     if not authority or ("@" not in authority and _HOST_AND_PORT.fullmatch(authority)):
-        return url[0]  # Any "@" belongs to the path or the query.
+        return url_match[0]  # Any "@" belongs to the path or the query.
     if authority == "USER@":
-        return url[0]  # This is how messages describe the form of a URL.
+        return url_match[0]  # This is how messages describe the form of a URL.
     # People forget to escape "@", "/", "?" and "#" in a password, so it may reach to the last "@".
     login_end = text_after_scheme.rfind("@") if ":" in authority else authority.rfind("@")
     return f"{separator}{REDACTED}{text_after_scheme[login_end:]}"

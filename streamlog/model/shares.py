@@ -22,7 +22,10 @@ from typing import Final
 ANONYMOUS: Final = ""
 """The user that holds whatever was taken without a login."""
 RESERVE_DIVISOR: Final = 4
-"""The reserve is the limit divided by this number."""
+"""The number by which a shared limit is divided to get the size of its reserve.
+
+The reserve is extra capacity above the limit, for users who hold little of the resource.
+"""
 
 
 def limit_with_reserve(limit: int) -> int:
@@ -67,7 +70,7 @@ class SharedLimit:
 
     Example:
         if not receivers.may_take(user):
-            why = "too many receivers" + receivers.explain_refusal(user)
+            why = "too many receivers" + receivers.describe_user_share(user)
             raise StreamlogError(Reason.OVERLOADED, why)
         with receivers.holding(user):
             await wait_for_messages()

@@ -1,6 +1,8 @@
-"""An immutable sorted collection. A change copies one chunk and the list of chunks.
+"""Provides an immutable sorted collection whose changed copies share most of their memory.
 
-The runtime keeps several states of a machine at once, so a SortedList would be copied whole each time.
+The items are stored in chunks, and a change copies only one chunk and the list of chunks. Several
+versions of a state machine's state are kept at once, so a SortedList would have to be copied whole
+for each change.
 """
 
 from __future__ import annotations
@@ -12,7 +14,10 @@ from itertools import chain
 from typing import Any, Final, Generic, TypeVar
 
 CHUNK_ITEMS: Final = 256
-"""The fewest items in any chunk but the last. Every chunk has fewer than twice as many."""
+"""The fewest items in each chunk of a `SortedItems` collection, apart from the last chunk.
+
+Every chunk has fewer than twice this many.
+"""
 
 Item = TypeVar("Item")
 
@@ -39,12 +44,12 @@ class SortedItems(Generic[Item]):
 
     def starting_at(self, key: object) -> Iterator[Item]:
         """Iterate over the items with this key or a greater one."""
-        number, start, _ = self._locate(key)
-        return chain(self._chunks[number][start:], *self._chunks[number + 1 :])
+        chunk_index, start, _ = self._locate(key)
+        return chain(self._chunks[chunk_index][start:], *self._chunks[chunk_index + 1 :])
 
     def get(self, key: object) -> Item | None:
-        number, start, end = self._locate(key)
-        return self._chunks[number][start] if start < end else None
+        chunk_index, start, end = self._locate(key)
+        return self._chunks[chunk_index][start] if start < end else None
 
     def with_item(self, new_item: Item) -> SortedItems[Item]:
         """Return a copy with the item, which replaces any item with the same key."""
@@ -59,10 +64,12 @@ class SortedItems(Generic[Item]):
 
         If there is no such item, start and end are equal, and say where it would be inserted.
         """
-        number = bisect_right(self._chunks, key, lo=1, key=lambda chunk: self._key(chunk[0])) - 1
-        chunk = self._chunks[number]
+        chunk_index = (
+            bisect_right(self._chunks, key, lo=1, key=lambda chunk: self._key(chunk[0])) - 1
+        )
+        chunk = self._chunks[chunk_index]
         start = bisect_left(chunk, key, key=self._key)
-        return number, start, start + (start < len(chunk) and self._key(chunk[start]) == key)
+        return chunk_index, start, start + (start < len(chunk) and self._key(chunk[start]) == key)
 
     def _with_key_replaced(self, key: object, replacement_items: list[Item]) -> SortedItems[Item]:
         chunk_index, start, end = self._locate(key)

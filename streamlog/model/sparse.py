@@ -56,7 +56,9 @@ def offset_deltas(
     return deltas
 
 
-def end_of_consecutive_run(deltas: Sequence[int], start: int) -> int:
-    """Return the index of the first offset delta after `start` that follows a gap, or the list's end."""
-    holes = deltas[start] - start
-    return bisect_right(range(len(deltas)), holes, start, key=lambda index: deltas[index] - index)
+def end_of_consecutive_run(deltas: Sequence[int], start_index: int) -> int:
+    """Return the index of the first offset delta after `start_index` that follows a gap, or the list's end."""
+    holes_before_start = deltas[start_index] - start_index
+    return bisect_right(
+        range(len(deltas)), holes_before_start, start_index, key=lambda index: deltas[index] - index
+    )

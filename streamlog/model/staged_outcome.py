@@ -1,7 +1,8 @@
-"""Decides what a transaction's marker means for the work that its producer has staged.
+"""Decides whether a transaction's marker commits or aborts the work that its producer has staged.
 
-Queues stage acknowledgements, and hubs stage messages. Each keeps the serial number of the
-transaction that staged them. A producer's serial numbers increase with each transaction.
+Staged work is stored but has no effect yet. Queues stage acknowledgements, and hubs stage messages.
+Each keeps the serial number of the transaction that staged them. A producer's serial numbers
+increase with each transaction.
 """
 
 from __future__ import annotations

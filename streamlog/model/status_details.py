@@ -23,7 +23,7 @@ from google.protobuf.message import DecodeError
 from streamlog.model.errors import Reason
 
 DOMAIN: Final = "streamlog"
-"""The domain of streamlog's reasons. Reasons from other domains are ignored."""
+"""The value of `ErrorInfo.domain` in streamlog's gRPC errors. Reasons from other domains are ignored."""
 
 ERROR_INFO_URL: Final = "type.googleapis.com/google.rpc.ErrorInfo"
 RETRY_INFO_URL: Final = "type.googleapis.com/google.rpc.RetryInfo"
@@ -57,13 +57,13 @@ def encode(
 
     If the result would exceed BYTES_MAX, the longest texts are truncated.
     """
-    values = dict(metadata or {})
-    encoded_status = _encode_untruncated(reason, message, values, retry_after_ms)
-    characters_max = max(map(len, (message, *values.values())))
+    metadata_values = dict(metadata or {})
+    encoded_status = _encode_untruncated(reason, message, metadata_values, retry_after_ms)
+    characters_max = max(map(len, (message, *metadata_values.values())))
     while len(encoded_status) > BYTES_MAX and characters_max:
         characters_max //= 2
         truncated_metadata = {
-            key: _truncate(value, characters_max) for key, value in values.items()
+            key: _truncate(value, characters_max) for key, value in metadata_values.items()
         }
         encoded_status = _encode_untruncated(
             reason, _truncate(message, characters_max), truncated_metadata, retry_after_ms
@@ -71,8 +71,8 @@ def encode(
     return encoded_status
 
 
-def _truncate(text: str, characters: int) -> str:
-    return text if len(text) <= characters else text[:characters] + TRUNCATION_MARK
+def _truncate(text: str, characters_max: int) -> str:
+    return text if len(text) <= characters_max else text[:characters_max] + TRUNCATION_MARK
 
 
 def _encode_untruncated(
@@ -81,15 +81,17 @@ def _encode_untruncated(
     status = _STATUS()
     status.code = reason.info.code
     status.message = message
-    info = _ERROR_INFO(reason=reason.name, domain=DOMAIN)
-    info.metadata.update(metadata)
-    status.details.add(type_url=ERROR_INFO_URL, value=info.SerializeToString(deterministic=True))
+    error_info = _ERROR_INFO(reason=reason.name, domain=DOMAIN)
+    error_info.metadata.update(metadata)
+    status.details.add(
+        type_url=ERROR_INFO_URL, value=error_info.SerializeToString(deterministic=True)
+    )
     if retry_after_ms > 0:
-        retry = _RETRY_INFO()
-        retry.retry_delay.seconds, rest_ms = divmod(retry_after_ms, 1000)
-        retry.retry_delay.nanos = rest_ms * 1_000_000
+        retry_info = _RETRY_INFO()
+        retry_info.retry_delay.seconds, remainder_ms = divmod(retry_after_ms, 1000)
+        retry_info.retry_delay.nanos = remainder_ms * 1_000_000
         status.details.add(
-            type_url=RETRY_INFO_URL, value=retry.SerializeToString(deterministic=True)
+            type_url=RETRY_INFO_URL, value=retry_info.SerializeToString(deterministic=True)
         )
     encoded_status: bytes = status.SerializeToString(deterministic=True)
     return encoded_status
@@ -120,8 +122,8 @@ def decode(details: bytes) -> StatusDetails | None:
 
 def _build_message_classes() -> tuple[Any, Any, Any]:
     """Build the message classes: Status, ErrorInfo, RetryInfo."""
-    field = descriptor_pb2.FieldDescriptorProto
-    file = descriptor_pb2.FileDescriptorProto(
+    field_descriptor = descriptor_pb2.FieldDescriptorProto
+    file_descriptor = descriptor_pb2.FileDescriptorProto(
         name="streamlog/google_rpc_subset.proto", package="google.rpc", syntax="proto3"
     )
 
@@ -137,49 +139,49 @@ def _build_message_classes() -> tuple[Any, Any, Any]:
         message.field.add(
             name=name,
             number=number,
-            type=field.Type.ValueType(kind),
+            type=field_descriptor.Type.ValueType(kind),
             type_name=of or None,
-            label=field.LABEL_REPEATED if repeated else field.LABEL_OPTIONAL,
+            label=field_descriptor.LABEL_REPEATED if repeated else field_descriptor.LABEL_OPTIONAL,
         )
 
-    detail = file.message_type.add(name="Detail")  # google.protobuf.Any on the wire
-    add(detail, "type_url", 1, field.TYPE_STRING)
-    add(detail, "value", 2, field.TYPE_BYTES)
+    detail = file_descriptor.message_type.add(name="Detail")  # google.protobuf.Any on the wire
+    add(detail, "type_url", 1, field_descriptor.TYPE_STRING)
+    add(detail, "value", 2, field_descriptor.TYPE_BYTES)
 
-    status = file.message_type.add(name="Status")
-    add(status, "code", 1, field.TYPE_INT32)
-    add(status, "message", 2, field.TYPE_STRING)
-    add(status, "details", 3, field.TYPE_MESSAGE, ".google.rpc.Detail", repeated=True)
+    status = file_descriptor.message_type.add(name="Status")
+    add(status, "code", 1, field_descriptor.TYPE_INT32)
+    add(status, "message", 2, field_descriptor.TYPE_STRING)
+    add(status, "details", 3, field_descriptor.TYPE_MESSAGE, ".google.rpc.Detail", repeated=True)
 
-    info = file.message_type.add(name="ErrorInfo")
-    add(info, "reason", 1, field.TYPE_STRING)
-    add(info, "domain", 2, field.TYPE_STRING)
+    info = file_descriptor.message_type.add(name="ErrorInfo")
+    add(info, "reason", 1, field_descriptor.TYPE_STRING)
+    add(info, "domain", 2, field_descriptor.TYPE_STRING)
     entry = info.nested_type.add(name="MetadataEntry")
     entry.options.map_entry = True
-    add(entry, "key", 1, field.TYPE_STRING)
-    add(entry, "value", 2, field.TYPE_STRING)
+    add(entry, "key", 1, field_descriptor.TYPE_STRING)
+    add(entry, "value", 2, field_descriptor.TYPE_STRING)
     add(
         info,
         "metadata",
         3,
-        field.TYPE_MESSAGE,
+        field_descriptor.TYPE_MESSAGE,
         ".google.rpc.ErrorInfo.MetadataEntry",
         repeated=True,
     )
 
-    delay = file.message_type.add(name="Delay")  # google.protobuf.Duration on the wire
-    add(delay, "seconds", 1, field.TYPE_INT64)
-    add(delay, "nanos", 2, field.TYPE_INT32)
-    retry = file.message_type.add(name="RetryInfo")
-    add(retry, "retry_delay", 1, field.TYPE_MESSAGE, ".google.rpc.Delay")
+    delay = file_descriptor.message_type.add(name="Delay")  # google.protobuf.Duration on the wire
+    add(delay, "seconds", 1, field_descriptor.TYPE_INT64)
+    add(delay, "nanos", 2, field_descriptor.TYPE_INT32)
+    retry = file_descriptor.message_type.add(name="RetryInfo")
+    add(retry, "retry_delay", 1, field_descriptor.TYPE_MESSAGE, ".google.rpc.Delay")
 
     pool = descriptor_pool.DescriptorPool()
-    pool.Add(file)
-    built = (
+    pool.Add(file_descriptor)
+    message_classes = (
         message_factory.GetMessageClass(pool.FindMessageTypeByName(f"google.rpc.{name}"))
         for name in ("Status", "ErrorInfo", "RetryInfo")
     )
-    status_class, info_class, retry_class = built
+    status_class, info_class, retry_class = message_classes
     return status_class, info_class, retry_class
 
 

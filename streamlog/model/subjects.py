@@ -1,4 +1,4 @@
-"""Defines the names of subjects and the limits of the schema registry."""
+"""Defines the rules for subject names in the schema registry, and the registry's limits."""
 
 from __future__ import annotations
 
@@ -21,9 +21,16 @@ REFERENCE_NAME_CHARACTERS_MAX: Final = 1_000
 REFERENCED_BYTES_MAX: Final = 4 << 20
 """The largest total size of the schemas that one schema refers to."""
 REGISTRY_BYTES_MAX: Final = 48 << 20
-"""The size limit of the registry, which its users share. With its reserve, it fits into one snapshot."""
+"""The size limit of the schema registry, which all its users share.
+
+Users who hold little may exceed it by a reserve of one quarter. Even then, the registry fits into
+one Raft snapshot.
+"""
 ENTRY_OVERHEAD_BYTES: Final = 1 << 10
-"""The bytes that each version, reference and subject's settings count toward `REGISTRY_BYTES_MAX`."""
+"""The fixed overhead that each entry of the schema registry counts toward `REGISTRY_BYTES_MAX`.
+
+An entry is a version, a reference to another schema, or the settings of a subject.
+"""
 
 
 def check_subject_name(name: str) -> None:

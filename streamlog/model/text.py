@@ -14,7 +14,7 @@ from typing import Final
 
 SUGGESTIONS_MAX: Final = 3
 LISTED_NAMES_MAX: Final = 5
-"""The most partitions that an error message lists."""
+"""The most names, such as those of partitions, that `join_first_few` lists in an error message."""
 _HIDDEN_CHARACTERS: Final = (
     r"\x00-\x1f\x7f-\x9f\u2028\u2029"  # Control characters and line breaks.
     r"\u061c\u200e\u200f\u202a-\u202e\u2066-\u206f"  # Marks that change the direction of text.
@@ -29,7 +29,10 @@ _MEANINGFUL_INVISIBLE: Final = re.compile(
     f"(?<=[^ -~{_HIDDEN_CHARACTERS}{_JOINERS}])[{_JOINERS}](?=[^ -~{_HIDDEN_CHARACTERS}{_JOINERS}])"
     f"|(?<=[^ -~{_HIDDEN_CHARACTERS}{_JOINERS}{_VARIATION_SELECTORS}])[{_VARIATION_SELECTORS}]"
 )
-"""Matches a joiner or a variation selector that emoji, Persian or Indic text needs, and that stays."""
+"""Matches an invisible character that emoji, Persian or Indic text needs, and that is not escaped.
+
+Such a character is a zero-width joiner or non-joiner, or a variation selector.
+"""
 
 
 def printable(text: str | bytes, kept: str = "", *, exact: bool = False) -> str:
@@ -78,8 +81,8 @@ def format_size(size_bytes: float) -> str:
         if size < 1_000 or unit == "TiB":
             break
         size /= 1_024
-    digits = 0 if unit == "B" or size >= 100 else 1 if size >= 10 else 2
-    return f"{size:.{digits}f} {unit}"
+    decimal_places = 0 if unit == "B" or size >= 100 else 1 if size >= 10 else 2
+    return f"{size:.{decimal_places}f} {unit}"
 
 
 def format_duration(duration_ms: float) -> str:

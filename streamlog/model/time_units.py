@@ -5,23 +5,29 @@ from __future__ import annotations
 from typing import Final
 
 _PRESENT_DAY_RANGE_S: Final = range(1_500_000_000, 2_500_000_000)
-"""The years 2017 to 2049 in Unix seconds. They are narrow enough to spare numbers such as 0 and
-2**63 - 1, which programs use for "always" and "never"."""
+"""The Unix times in seconds that count as the present day, which are the years 2017 to 2049.
+
+The range is narrow enough to exclude numbers such as 0 and 2**63 - 1, which programs use for
+"always" and "never".
+"""
 _UNITS_PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
 
 PLAUSIBLE_FROM_MS: Final = _PRESENT_DAY_RANGE_S.stop
 PLAUSIBLE_UNTIL_MS: Final = 10**15
-"""The end of the range of timestamps that need no `check_timestamp_unit`. `PLAUSIBLE_FROM_MS` is its start."""
+"""The upper end of the record timestamps that are plausible as Unix milliseconds.
+
+A timestamp from `PLAUSIBLE_FROM_MS` up to this value needs no call of `check_timestamp_unit`.
+"""
 _DAY_S: Final = 86_400
 
 
 def check_is_milliseconds(name: str, time_ms: int) -> None:
     """Raise ValueError if the number is a present-day time in seconds, micro- or nanoseconds."""
-    for unit, per_second in _UNITS_PER_SECOND.items():
-        if time_ms // per_second in _PRESENT_DAY_RANGE_S:
+    for unit, units_per_second in _UNITS_PER_SECOND.items():
+        if time_ms // units_per_second in _PRESENT_DAY_RANGE_S:
             raise ValueError(
                 f"{name} is {time_ms}, which looks like Unix {unit}; give Unix milliseconds"
-                f" ({time_ms * 1_000 // per_second}), or a date and time"
+                f" ({time_ms * 1_000 // units_per_second}), or a date and time"
             )
 
 
@@ -39,6 +45,6 @@ def check_timestamp_unit(timestamp_ms: int, now_ms: int) -> None:
 def looks_like_other_unit(timestamp_ms: int) -> bool:
     """Return whether the timestamp looks like a present-day time in seconds, micro- or nanoseconds."""
     return any(
-        timestamp_ms // per_second in _PRESENT_DAY_RANGE_S
-        for per_second in _UNITS_PER_SECOND.values()
+        timestamp_ms // units_per_second in _PRESENT_DAY_RANGE_S
+        for units_per_second in _UNITS_PER_SECOND.values()
     )

@@ -6,7 +6,7 @@ five bytes, Kafka's records refuse padding, and protobuf allows both ten bytes a
 
 
 def varint(value: int) -> bytes:
-    """Encode an integer that is not negative."""
+    """Encode a non-negative integer as a base-128 varint, as protobuf and Kafka do."""
     if value < 0x80:
         return value.to_bytes()
     encoded_value = bytearray()

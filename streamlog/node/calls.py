@@ -1,7 +1,7 @@
-"""Counts every call and limits its size, before `streamlog.access.control` checks it.
+"""Counts every call to a node and limits its size, before `streamlog.access.control` checks the call.
 
 Only `PeerEndpoint`, which reports a port number, bypasses this, because the network adapter answers
-it.
+that call itself.
 
 `message.bytes` limits the messages of clients. The transport has a separate, higher limit, because
 stored data must still reach other nodes and consumers if an operator lowers that setting.
@@ -55,17 +55,17 @@ class CallMeterAndLimiter:
 
     def wrap_service(self, service: Service) -> Service:
         """Return a copy of the service whose handlers count their calls and refuse oversized messages."""
-        limit = None if service.nodes_only else self._message_bytes_max
-        unary = self._counters.unary
-        streams = self._counters.streams
+        message_bytes_max = None if service.nodes_only else self._message_bytes_max
+        unary_counters = self._counters.unary
+        stream_counters = self._counters.streams
         return replace(
             service,
             unary={
                 name: partial(
                     self._handle_unary_call,
                     handler,
-                    self._register_method_counters(unary, service, name),
-                    limit,
+                    self._register_method_counters(unary_counters, service, name),
+                    message_bytes_max,
                 )
                 for name, handler in service.unary.items()
             },
@@ -73,8 +73,8 @@ class CallMeterAndLimiter:
                 name: partial(
                     self._handle_stream,
                     handler,
-                    self._register_method_counters(streams, service, name),
-                    limit,
+                    self._register_method_counters(stream_counters, service, name),
+                    message_bytes_max,
                 )
                 for name, handler in service.streams.items()
             },
@@ -88,8 +88,10 @@ class CallMeterAndLimiter:
 
         No size limit is applied here, because that protocol's connection applies its own.
         """
-        methods = self._counters.streams if stream else self._counters.unary
-        counters = methods.get(name) or methods.setdefault(name, MethodCounters())
+        counters_by_method = self._counters.streams if stream else self._counters.unary
+        counters = counters_by_method.get(name) or counters_by_method.setdefault(
+            name, MethodCounters()
+        )
         return CountedCall(name, counters, self._clock, self._counters.count_error)
 
     async def _authenticate_and_count_errors(
@@ -102,10 +104,10 @@ class CallMeterAndLimiter:
             raise
 
     def _register_method_counters(
-        self, methods: dict[str, MethodCounters], service: Service, method: str
+        self, counters_by_method: dict[str, MethodCounters], service: Service, method: str
     ) -> tuple[str, MethodCounters]:
         name = f"{service.name.rpartition('.')[2]}/{method}"
-        return name, methods.setdefault(name, MethodCounters())
+        return name, counters_by_method.setdefault(name, MethodCounters())
 
     async def _handle_unary_call(
         self,

@@ -45,39 +45,41 @@ class ConnectionMonitor:
 
     def update(
         self,
-        connections: int,
-        descriptor_waits: int,
+        connection_count: int,
+        descriptor_wait_count: int,
         unreachable_port: int | None = None,
         busiest: tuple[int, int] = (0, 1),
     ) -> None:
         """Record the latest counts, and raise or clear the node's warnings about connections.
 
         Args:
-            connections: The number of open connections.
-            descriptor_waits: How often a file has waited for a free descriptor since the start.
+            connection_count: The number of open connections.
+            descriptor_wait_count: How often a file has waited for a free descriptor since the start.
             unreachable_port: A port of this node that another node reports as unreachable.
             busiest: The connection count and the limit of the busiest listener, which may reach its
                 limit before the node does.
         """
         limit = self._counters.connections_max
-        self._counters.connections = connections
+        self._counters.connections = connection_count
         listener_connections, listener_limit = busiest
-        if listener_connections * limit > connections * listener_limit:
-            connections, limit = busiest
-        if connections < WARNING_RESET_SHARE * limit:
+        if listener_connections * limit > connection_count * listener_limit:
+            connection_count, limit = busiest
+        if connection_count < WARNING_RESET_SHARE * limit:
             self._has_warned = False
-        elif connections >= WARNING_SHARE * limit and not self._has_warned:
+        elif connection_count >= WARNING_SHARE * limit and not self._has_warned:
             self._has_warned = True
-            _LOG.warning("connections_high", extra={"connections": connections, "limit": limit})
-        if connections >= limit:
+            _LOG.warning(
+                "connections_high", extra={"connections": connection_count, "limit": limit}
+            )
+        if connection_count >= limit:
             self._problems.report(
                 Problem.CONNECTIONS_FULL,
                 f"the node refused connections at its limit of {limit}; find the clients that open"
                 " the most, or raise open.connections and the limit on open files (ulimit -n)",
             )
-        elif connections < NO_LONGER_FULL_SHARE * limit:
+        elif connection_count < NO_LONGER_FULL_SHARE * limit:
             self._problems.clear(Problem.CONNECTIONS_FULL)
-        if descriptor_waits > self._last_descriptor_wait_count:
+        if descriptor_wait_count > self._last_descriptor_wait_count:
             self._problems.report(
                 Problem.DESCRIPTORS_EXHAUSTED,
                 "the node is out of file descriptors: raise the limit on open files (ulimit -n, or"
@@ -85,7 +87,7 @@ class ConnectionMonitor:
             )
         else:
             self._problems.clear(Problem.DESCRIPTORS_EXHAUSTED)
-        self._last_descriptor_wait_count = descriptor_waits
+        self._last_descriptor_wait_count = descriptor_wait_count
         if unreachable_port is None:
             self._problems.clear(Problem.PEER_PORT_UNREACHABLE)
         else:

@@ -95,12 +95,15 @@ PUBLIC_SERVICES: Final = (
 BLANK_CLUSTER_ID: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""
 JOURNAL_FILES_MIN: Final = 3
-"""The fewest files that the journal needs: the current, the next, and one awaiting a checkpoint."""
+"""The fewest files that the journal needs.
+
+They are the file being written, the next one, and one that waits for a checkpoint to free it.
+"""
 LISTENER_GRACE_MS: Final = 500.0
 """How long running calls may take to finish when the node stops."""
 
 CLOCK_WAIT_ELECTION_TIMEOUTS: Final = 2
-"""How many election timeouts a starting node waits for the other nodes' clocks."""
+"""How many election timeouts a starting node waits for most nodes to agree on the time."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -374,7 +377,10 @@ class StreamlogNode:
             await self._serve_messaging(parts, call_limiter)
 
     async def _serve_kafka(
-        self, listeners: list[ListenerConfig], parts: NodeParts, gate: CallMeterAndLimiter
+        self,
+        listener_configs: list[ListenerConfig],
+        parts: NodeParts,
+        call_limiter: CallMeterAndLimiter,
     ) -> None:
         # Other nodes start without these modules.
         from streamlog.protocols.kafka.api import KafkaNodeServices
@@ -396,9 +402,9 @@ class StreamlogNode:
             ports.worker,
             self.counters.traffic,
         )
-        kafka = KafkaService(kafka_parts, parts.access, gate.begin_counted_call)
-        self._start_task(kafka.check_timeouts_periodically(), "Kafka connections")
-        await self._open_listeners(listeners, kafka.service())
+        kafka_service = KafkaService(kafka_parts, parts.access, call_limiter.begin_counted_call)
+        self._start_task(kafka_service.check_timeouts_periodically(), "Kafka connections")
+        await self._open_listeners(listener_configs, kafka_service.service())
 
     async def _serve_messaging(self, parts: NodeParts, call_limiter: CallMeterAndLimiter) -> None:
         from streamlog.protocols.amqp import connection as amqp
@@ -421,12 +427,15 @@ class StreamlogNode:
             call_limiter.begin_counted_call,
             count_error,
         )
-        trackers: list[ConnectionTracker] = []
+        connection_trackers: list[ConnectionTracker] = []
         open_listeners: list[NetworkListener] = []
 
         async def close_gracefully() -> None:
-            """Give the clients time to read why they are closed, because a reset may discard it."""
-            for tracker in trackers:
+            """Close the messaging protocols' connections, and give clients time to read the reason.
+
+            Closing a socket at once could cause a TCP reset, which may discard the unread error message.
+            """
+            for tracker in connection_trackers:
                 tracker.close_all(StreamlogError(Reason.LEADER_NOT_AVAILABLE, STOPPING_MESSAGE))
             await asyncio.gather(
                 *(listener.close(LISTENER_GRACE_MS) for listener in open_listeners)
@@ -440,28 +449,32 @@ class StreamlogNode:
             (NATS, nats.create_service),
             (SERVICEBUS, servicebus.create_service),
         ):
-            if listeners := [
+            if listener_configs := [
                 listener_config
                 for listener_config in self.settings.current.listeners
                 if listener_config.api == api
             ]:
-                connections = ConnectionTracker(
+                connection_tracker = ConnectionTracker(
                     self.settings, parts.clock, parts.access.logins.is_login_queued
                 )
-                parts.cluster.view.on_policy_changed(connections.close_revoked_connections)
+                parts.cluster.view.on_policy_changed(connection_tracker.close_revoked_connections)
                 self._start_task(
-                    connections.check_timeouts_periodically(SWEEP_INTERVAL_MS),
+                    connection_tracker.check_timeouts_periodically(SWEEP_INTERVAL_MS),
                     f"{api.upper()} connections",
                 )
-                await self._open_listeners(listeners, create_service(resources, connections))
-                trackers.append(connections)
+                await self._open_listeners(
+                    listener_configs, create_service(resources, connection_tracker)
+                )
+                connection_trackers.append(connection_tracker)
                 open_listeners += [
-                    self._listeners[listener_config.name] for listener_config in listeners
+                    self._listeners[listener_config.name] for listener_config in listener_configs
                 ]
         self._shutdown_stack.push_async_callback(close_gracefully)
 
-    async def _open_listeners(self, listeners: list[ListenerConfig], service: Service) -> None:
-        for listener_config in listeners:
+    async def _open_listeners(
+        self, listener_configs: list[ListenerConfig], service: Service
+    ) -> None:
+        for listener_config in listener_configs:
             listener = await self._ports.network.listen(
                 listener_config.bind, [service], listener_config.name
             )
@@ -490,14 +503,14 @@ class StreamlogNode:
             _LOG.warning("time_unconfirmed", extra={"state": clock.state.value})
 
     def _start_identity_check(self, identity: DataDirectoryIdentity) -> None:
-        """Check `node.identity` periodically, and rewrite it if it is damaged."""
-        keeper = IdentityFileRepairer(self._ports.disk, identity, self.fail)
-        rounds = run_periodically(
-            keeper.check_and_repair,
+        """Check the data directory's file `node.identity` periodically, and rewrite it if damaged."""
+        identity_repairer = IdentityFileRepairer(self._ports.disk, identity, self.fail)
+        periodic_check = run_periodically(
+            identity_repairer.check_and_repair,
             lambda: self.settings.current.scrub_interval_ms,
             first_within_ms=FIRST_ROUND_WITHIN_MS,
         )
-        self._start_task(rounds, "keep the identity")
+        self._start_task(periodic_check, "keep the identity")
 
     def _start_task(self, work: Coroutine[object, object, None], name: str) -> None:
         """Run `work` in the background until the node's subsystems stop. If it raises, the node fails."""
@@ -511,9 +524,9 @@ class StreamlogNode:
 
     async def _stop_parts(self) -> None:
         """Stop, in reverse order, whatever `_start_parts` has started."""
-        undo = self._shutdown_stack
+        shutdown_stack = self._shutdown_stack
         self._shutdown_stack = AsyncExitStack()
-        await undo.aclose()
+        await shutdown_stack.aclose()
         self._parts = None
         self._listeners = {}
 
@@ -537,17 +550,17 @@ async def _wait_for_metadata(parts: NodeParts) -> None:
     """
     view = parts.cluster.view
     log = parts.raft.groups[METADATA_GROUP].log
-    known_before = log.end.end
+    initial_log_end = log.end.end
     # A later leader may truncate the log. Then only the remaining part must be applied.
-    while view.metadata_offset < max(1, min(known_before, log.end.end)):
+    while view.metadata_offset < max(1, min(initial_log_end, log.end.end)):
         await view.wait_for_change()
 
 
 def build_node(
     config: NodeConfig,
     ports: Ports,
-    access: AccessPorts | None = None,
+    access_ports: AccessPorts | None = None,
     object_store: ObjectStore | None = None,
 ) -> StreamlogNode:
     """Create a node from its settings and I/O interfaces. Nothing runs until `start` is called."""
-    return StreamlogNode(config, ports, access, object_store)
+    return StreamlogNode(config, ports, access_ports, object_store)

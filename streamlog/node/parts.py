@@ -49,7 +49,7 @@ from streamlog.storage.tier.folder import TierStore
 from streamlog.transactions.transactions import TransactionCoordinators
 
 INTERNAL_TAIL_BYTES: Final = 4 << 20
-"""How much of the end of an internal topic's log is cached in memory.
+"""How many of the newest bytes of an internal topic's partition are cached in memory.
 
 It is small, because nobody reads such a log from far behind. That leaves the memory to other logs.
 """
@@ -123,10 +123,10 @@ class NodeParts:
             ports.clock, config.clock_offset_max_ms, partial(report_clock_problems, problems)
         )
 
-        def bound_clocks(new_config: NodeConfig) -> None:
+        def update_clock_offset_limit(new_config: NodeConfig) -> None:
             clock.offset_max_ms = new_config.clock_offset_max_ms
 
-        settings.on_change(bound_clocks)
+        settings.on_change(update_clock_offset_limit)
         codec = BatchEntryCodec()
         view = ClusterView(config)
 
@@ -145,16 +145,18 @@ class NodeParts:
                 return metadata_segment_settings
             topic = view.topic_by_id(creation.topic_id)
             settings = default_topic_config if topic is None else topic.config
-            age_ms = settings.segment_ms
+            segment_age_max_ms = settings.segment_ms
             # Only a closed segment starts a compaction.
             if settings.max_compaction_lag_ms != UNLIMITED and settings.is_compacted:
-                age_ms = min(age_ms, max(settings.max_compaction_lag_ms, SECOND_MS))
+                segment_age_max_ms = min(
+                    segment_age_max_ms, max(settings.max_compaction_lag_ms, SECOND_MS)
+                )
             tail_bytes = INTERNAL_TAIL_BYTES if topic and is_internal(topic.name) else None
-            return segment_settings(settings.segment_bytes, age_ms, tail_bytes)
+            return segment_settings(settings.segment_bytes, segment_age_max_ms, tail_bytes)
 
         tier_store = TierStore(object_store, identity.cluster_id, clock, ports.worker)
         remote_cache = RemoteCache(tier_store, config.remote_cache_bytes)
-        resources = SegmentResources.create(
+        segment_resources = SegmentResources.create(
             ports.disk,
             clock,
             open_files_max=config.open_files,
@@ -167,14 +169,14 @@ class NodeParts:
             identity,
             codec=codec,
             settings=store_settings,
-            resources=resources,
+            resources=segment_resources,
             segment_settings_of=segment_settings_of,
             space=space,
         )
         settings.on_change(
             lambda new_config: space.set_reserve_bytes(new_config.disk_reserve_bytes)
         )
-        claims = MembershipClaimQueue()
+        membership_claims = MembershipClaimQueue()
         raft = MultiRaft(
             TransportIdentity(
                 node_id=identity.node_id,
@@ -194,7 +196,7 @@ class NodeParts:
             configured_controllers=[NodeId(node_id) for node_id, _ in config.controllers],
             deleted_groups=view.deleted_groups,
             on_failed=on_failure,
-            on_claimed=claims.add,
+            on_claimed=membership_claims.add,
         )
         cluster = Cluster(
             settings=settings,
@@ -206,8 +208,8 @@ class NodeParts:
             network=ports.network,
             clock=clock,
             random=ports.random,
-            damage=resources.damage,
-            claims=claims,
+            damage=segment_resources.damage,
+            claims=membership_claims,
             problems=problems,
             boot_id=boot_id,
             worker=ports.worker,
@@ -219,7 +221,14 @@ class NodeParts:
             settings, cluster, clock, ports.random, ports.worker, access_ports, on_failure
         )
         data_plane = DataPlane(
-            settings, ports, clock, cluster, raft, counters, resources.logs_to_clean, remote_cache
+            settings,
+            ports,
+            clock,
+            cluster,
+            raft,
+            counters,
+            segment_resources.logs_to_clean,
+            remote_cache,
         )
         queues = QueueSubsystem(settings, ports, clock, cluster, raft, codec, data_plane)
         transactions = TransactionCoordinators(

@@ -42,7 +42,7 @@ class Readiness:
     reasons: tuple[str, ...]
     """The reasons why the node is not ready, or none if it is."""
     details: dict[str, Any]
-    """The facts behind the result, as values that are serializable as JSON."""
+    """The values on which the readiness is based, such as replica counts and lag, for JSON output."""
 
     @property
     def is_ready(self) -> bool:

@@ -1,9 +1,9 @@
-"""Counts the fields of a large request before it is parsed.
+"""Rejects a large gRPC request that has too many protobuf fields, before it is parsed.
 
-An empty entry takes two bytes on the wire but about a hundred once parsed. A request within
-`message.bytes` could therefore use gigabytes before its handler sees how many entries it has. The
-count skips payloads. It does not apply to callers without credentials, because those may do
-anything in an unsecured cluster anyway.
+An empty element of a repeated field takes two bytes on the wire but about a hundred once parsed. A
+request within `message.bytes` could therefore use gigabytes before its handler sees how many
+elements it has. The count skips payloads. It does not apply to callers without credentials, because
+those may do anything in an unsecured cluster anyway.
 """
 
 from __future__ import annotations
@@ -47,15 +47,17 @@ async def check_field_count(call: IncomingCall, request: bytes) -> None:
         raise to_call_failed(StreamlogError(Reason.MALFORMED_MESSAGE, error_message)) from None
 
 
-def _iterate_field_counts(kind: Any, content: bytes, position: int, end: int) -> Iterator[int]:
-    fields = kind.fields_by_number
-    while position < end:
-        tag, start, position = read_field(content, position)
+def _iterate_field_counts(
+    message_descriptor: Any, content: bytes, byte_position: int, message_end: int
+) -> Iterator[int]:
+    fields = message_descriptor.fields_by_number
+    while byte_position < message_end:
+        tag, value_start, byte_position = read_field(content, byte_position)
         yield 1
         if tag & 7 == 2 and tag < 1 << 32 and (field := fields.get(tag >> 3)):
             if field.message_type:
                 yield from _iterate_field_counts(
-                    field.message_type, content, start, min(position, end)
+                    field.message_type, content, value_start, min(byte_position, message_end)
                 )
             elif field.cpp_type != field.CPPTYPE_STRING:
-                yield position - start  # Packed numbers.
+                yield byte_position - value_start  # Packed numbers.

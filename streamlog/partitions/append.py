@@ -1,8 +1,10 @@
-"""The one path on which a batch is appended to a partition, whoever sends it.
+"""Appends batches to partitions, with the same steps for every protocol and feature.
 
 A protocol decodes its request into a `BatchDraft` and checks that the bytes are well formed. From
 there on the steps are the same for native producers, Kafka's producers, scheduled records and dead
-letters: check keys, recode, deduplicate, stamp, propose and count. A new rule for appends belongs here.
+letters: check keys, apply the topic's compression, deduplicate, set timestamps, propose to Raft and
+update the metrics. A new rule for appends belongs here.
+
 Schema validation may have to wait, so it comes before those steps, in `check_schemas`.
 
 Invariant: `Appender.append` never waits, and batches reach the log in the order of its calls.
@@ -49,7 +51,10 @@ For small batches, that is faster than using a thread.
 
 
 class PendingAppend:
-    """Tracks a produced batch until its result is final (settled), and may be sent to the producer."""
+    """Tracks a produced batch until it is settled, which means that it is committed or has failed.
+
+    Only then may its result be sent to the producer.
+    """
 
     __slots__ = ("_on_settled_callback", "append", "error", "is_settled")
 
@@ -103,7 +108,11 @@ class Appender:
     """Appends batches to the partitions that this node leads, under their topics' settings."""
 
     schemas: SchemaRules
-    """The schema validation. The registry needs partitions, so it sets this later, during startup."""
+    """Validates batches against their topics' schemas.
+
+    The schema registry sets this attribute later, during startup, because the registry itself needs
+    partitions.
+    """
 
     def __init__(
         self,
@@ -121,7 +130,10 @@ class Appender:
         self._recoder = BatchRecoder()
         self._decompressor = new_decompressor()
         self._appends_awaiting_commit: dict[asyncio.Future[None], list[_UnsettledAppend]] = {}
-        """The appends that wait for each future, so that a proposal needs only one callback."""
+        """The uncommitted appends, grouped by the future that reports their commit.
+
+        Appends that share a Raft proposal share a future, which then needs only one callback.
+        """
 
     def writable_config_of(self, topic_id: int) -> TopicConfig:
         """Return the settings of the topic to which a client wants to append.
@@ -169,7 +181,8 @@ class Appender:
             draft: The batch, in the native format.
             config: The result of `writable_config_of`.
             expected_end_offset: If given, the batch is stored only if the partition ends there.
-            id_holder: Whose share of the memory for record ids the batch's new ids use.
+            id_holder: The user or topic that is charged for the memory in which the batch's record ids
+                are kept for deduplication.
             limit_timestamps: Whether the topic's bounds on timestamps apply.
             require_keys: Whether a compacted topic refuses records without a key.
 
@@ -190,7 +203,7 @@ class Appender:
             return self._timestamp_and_append(
                 partition, draft, config, expected_end_offset, limit_timestamps
             )
-        append = self._deduplicator.append(
+        append_result = self._deduplicator.append(
             partition,
             draft,
             config,
@@ -198,7 +211,7 @@ class Appender:
             self._append_time_ms(partition, config),
             id_holder,
         )
-        return self._track_until_settled(append, draft)
+        return self._track_until_settled(append_result, draft)
 
     async def append_kafka(
         self, partition: LocalPartition, draft: BatchDraft, config: TopicConfig
@@ -213,9 +226,9 @@ class Appender:
         if config.validates_schemas:
             await self.check_schemas(partition, draft)
         # Retention would treat records without a timestamp as very old.
-        lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
+        has_no_timestamp = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
         return self._timestamp_and_append(
-            partition, draft, config, None, True, must_stamp=lacks_time
+            partition, draft, config, None, True, must_stamp=has_no_timestamp
         )
 
     def _timestamp_and_append(
@@ -229,15 +242,15 @@ class Appender:
         must_stamp: bool = False,
     ) -> PendingAppend:
         now_ms = self._append_time_ms(partition, config)
-        stamps = must_stamp or config.message_timestamp_type == "append"
-        if limit_timestamps and not stamps:
+        is_append_time_used = must_stamp or config.message_timestamp_type == "append"
+        if limit_timestamps and not is_append_time_used:
             check_timestamps(draft, config, now_ms)
-        append = partition.append(
+        append_result = partition.append(
             draft,
             expected_end_offset=expected_end_offset,
-            append_time_ms=now_ms if stamps else None,
+            append_time_ms=now_ms if is_append_time_used else None,
         )
-        return self._track_until_settled(append, draft)
+        return self._track_until_settled(append_result, draft)
 
     def _append_time_ms(self, partition: LocalPartition, config: TopicConfig) -> int:
         now_ms = self._clock.wall_ms()
@@ -248,11 +261,11 @@ class Appender:
         )
 
     def _track_until_settled(
-        self, append: PartitionAppendResult, draft: BatchDraft
+        self, append_result: PartitionAppendResult, draft: BatchDraft
     ) -> PendingAppend:
-        pending_append = PendingAppend(append)
-        if (ready_future := append.ready) is None:
-            _count_append(self._counters.topic(draft.topic_id), append, draft)
+        pending_append = PendingAppend(append_result)
+        if (ready_future := append_result.ready) is None:
+            _count_append(self._counters.topic(draft.topic_id), append_result, draft)
             return pending_append
         if (unsettled_appends := self._appends_awaiting_commit.get(ready_future)) is None:
             unsettled_appends = self._appends_awaiting_commit[ready_future] = []
@@ -265,7 +278,7 @@ class Appender:
         partition: LocalPartition,
         records: RecordSet,
         producer_id: int,
-        epoch: int,
+        producer_epoch: int,
         sequence: int | None = None,
     ) -> None:
         """Store records that the cluster itself writes, and wait for their commit.
@@ -278,7 +291,9 @@ class Appender:
         """
         topic = self._topic(partition.topic_id)
         config = topic.config if topic.name == MAILBOXES_TOPIC else writable_config(topic)
-        encode = partial(_encode_records, partition, records, config, producer_id, epoch, sequence)
+        encode = partial(
+            _encode_records, partition, records, config, producer_id, producer_epoch, sequence
+        )
         draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
         pending_append = self.append(
             partition, draft, config, limit_timestamps=False, require_keys=False
@@ -293,21 +308,23 @@ class Appender:
         failure = ready_future.exception()
         if failure is None:
             now_ms = self._clock.monotonic_ms()
-            commit_ms = self._counters.commit_ms
+            commit_latencies_ms = self._counters.commit_ms
             topic_counters = self._counters.topic(unsettled_appends[0][1].topic_id)
             for pending_append, draft, appended_ms in unsettled_appends:
-                commit_ms.add(now_ms - appended_ms)
+                commit_latencies_ms.add(now_ms - appended_ms)
                 _count_append(topic_counters, pending_append.append, draft)
         for pending_append, _, _ in unsettled_appends:
             pending_append.settle(failure)
 
 
-def _count_append(topic: TopicCounters, append: PartitionAppendResult, draft: BatchDraft) -> None:
-    if append.error is None:
-        topic.count_acknowledged(
-            draft.record_count - append.removed_duplicates,
+def _count_append(
+    topic_counters: TopicCounters, append_result: PartitionAppendResult, draft: BatchDraft
+) -> None:
+    if append_result.error is None:
+        topic_counters.count_acknowledged(
+            draft.record_count - append_result.removed_duplicates,
             len(draft.payload),
-            duplicate=append.duplicate,
+            duplicate=append_result.duplicate,
         )
 
 
@@ -316,15 +333,15 @@ def _encode_records(
     record_set: RecordSet,
     config: TopicConfig,
     producer_id: int,
-    epoch: int,
+    producer_epoch: int,
     sequence: int | None,
 ) -> BatchDraft:
     """Encode records as one batch, compressed as their topic requires, so that it needs no recoding."""
     records = record_set.records
-    times_ms = [record.timestamp_delta_ms for record in records]
+    timestamps_ms = [record.timestamp_delta_ms for record in records]
     for index, record in enumerate(records):
         record.offset_delta = index
-        record.timestamp_delta_ms = times_ms[index] - times_ms[0]
+        record.timestamp_delta_ms = timestamps_ms[index] - timestamps_ms[0]
     is_uncompressed = config.compression_type == "none"
     encoded_payload = encode_payload(
         record_set, None if is_uncompressed else new_compressor(config.compression_level)
@@ -337,13 +354,13 @@ def _encode_records(
         format_and_flags=format_.FORMAT_VERSION | flags,
         last_offset_delta=len(records) - 1,
         record_count=len(records),
-        first_timestamp_ms=times_ms[0],
-        max_timestamp_ms=max(times_ms),
+        first_timestamp_ms=timestamps_ms[0],
+        max_timestamp_ms=max(timestamps_ms),
         uncompressed_bytes=encoded_payload.uncompressed_bytes,
         payload=encoded_payload.payload,
         payload_checksum=0,
         producer_id=producer_id,
-        producer_epoch=epoch,
+        producer_epoch=producer_epoch,
         base_sequence=sequence or 0,
     )
     draft.payload_checksum = format_.payload_crc32c(draft, draft.payload)

@@ -37,9 +37,15 @@ from streamlog.storage.history.history import HistoryClosed
 from streamlog.storage.segments.orders import CleaningOrder, LogsToClean, newest_committed_order
 
 RECHECK_INTERVAL_MS: Final = 250
-"""How often the cleaner looks at replicas that wait for a commit, a follower, a reader or a transaction."""
+"""How often the cleaner rechecks replicas whose cleaning could not finish yet.
+
+Such a replica waits for a commit, a follower, a reader or a transaction.
+"""
 FOLLOWER_WAIT_MS: Final = 300_000
-"""The longest time for which a leader keeps cleaned entries for a follower."""
+"""The longest time for which a leader keeps old Raft entries that a follower still lacks.
+
+It applies to entries that the cleaner has already rewritten into the replica's history.
+"""
 ERASURE_WAIT_MS: Final = 5_000
 """The longest time for which a leader keeps entries with erased records for a follower."""
 
@@ -54,16 +60,22 @@ class CleaningBacklog:
     """
 
     due_since_ms: float | None = None
-    """When the oldest order arrived that the replica may not have carried out yet, or None."""
+    """When the replica received its oldest cleaning order that may still be unfinished, or None."""
     partial_passes: int = 0
-    """The passes since `due_since_ms` that left their order unfinished, as the key map was full."""
+    """The number of cleaning passes since `due_since_ms` that did not finish their cleaning order.
+
+    A pass ends early when its in-memory map of record keys is full.
+    """
     failure: str = ""
     """Why the last attempt failed, or "" if it did not."""
     failure_reason: str = ""
-    """The name of the error reason that fits `failure`."""
+    """The name of the `Reason` for the last failed cleaning attempt, such as "DISK_FULL", or ""."""
     retry_at_ms: float = 0.0
     held_since_ms: float | None = None
-    """Since when the leader has kept cleaned entries for a follower."""
+    """Since when the leader has kept already cleaned Raft entries because a follower lacks them.
+
+    It is a monotonic time, or None if the leader is not waiting for a follower.
+    """
 
 
 class Cleaner:
@@ -210,18 +222,18 @@ class Cleaner:
         log = cast("GroupLog", group.log)
         now_ms = self._clock.monotonic_ms()
         history = log.records.history
-        end = history.manifest.end
-        if end <= log.start.end:
+        history_end = history.manifest.end
+        if history_end <= log.start.end:
             return True
-        if history.outgoing_install_count or end > group.commit_end:
+        if history.outgoing_install_count or history_end > group.commit_end:
             backlog.held_since_ms = None  # The receiver of a copy gets its time afterwards.
             return False
-        if min(group.replica_progress().values(), default=end) >= end:
+        if min(group.replica_progress().values(), default=history_end) >= history_end:
             return True
         if backlog.held_since_ms is None:
             backlog.held_since_ms = now_ms
         has_pending_erasure = any(
-            order.erasure and log.start.end < order.position <= end for order in log.orders
+            order.erasure and log.start.end < order.position <= history_end for order in log.orders
         )
         return now_ms - backlog.held_since_ms >= (
             ERASURE_WAIT_MS if has_pending_erasure else FOLLOWER_WAIT_MS
@@ -231,17 +243,17 @@ class Cleaner:
         """Count `size_bytes` of cleaning work, and sleep as needed to keep to the rate limit."""
         if is_read:
             self.read_bytes += size_bytes
-        earlier_bytes = self._pacer.charged_bytes
+        previously_charged_bytes = self._pacer.charged_bytes
         self._pacer.charge(size_bytes)
-        await self._pacer.wait_until_allowed(earlier_bytes)
+        await self._pacer.wait_until_allowed(previously_charged_bytes)
 
     def _cleaning_settings_of(self, group: ReplicatedGroup) -> CleaningSettings:
         topic = self._view.topic_by_id(group.creation.topic_id)
         config = TopicConfig() if topic is None else topic.config
-        expires = config.effective_retention_ms != UNLIMITED
+        has_retention_time = config.effective_retention_ms != UNLIMITED
         return CleaningSettings(
             file_bytes=config.segment_bytes,
-            file_age_ms=min(config.segment_ms, config.retention_ms) if expires else None,
+            file_age_ms=min(config.segment_ms, config.retention_ms) if has_retention_time else None,
             compression_level=0 if config.compression_type == "none" else config.compression_level,
             map_bytes=self._settings.current.cleaner_memory_bytes,
             secret=self._random.getrandbits(128).to_bytes(16),

@@ -37,7 +37,7 @@ _CODEC_MASK: Final = 0xF << CODEC_SHIFT
 class BatchRecoder:
     """Compresses or decompresses produced batches as their topic's `compression.type` requires.
 
-    It reuses its zstd contexts.
+    An instance reuses its zstd compressors and its decompressor for all batches.
     """
 
     def __init__(self) -> None:

@@ -47,7 +47,7 @@ CACHE_BYTES: Final = 32 * 1024 * 1024
 """The size limit of the cache of converted batches. The newest is kept even if it is larger."""
 ENTRY_OVERHEAD_BYTES: Final = 700
 BATCHES_MAX: Final = 512
-"""The maximum number of stored batches that one call handles."""
+"""The maximum number of stored batches that one call of `frames_in_format` handles."""
 NO_TIMESTAMP: Final = -1
 """The first timestamp of a Kafka batch without records."""
 
@@ -59,14 +59,16 @@ class BatchConverter:
         self._worker = worker
         self._conversion_lock = asyncio.Lock()
         self._cache: OrderedDict[BatchHeader, list[bytes]] = OrderedDict()
-        """The converted frames, least recently used first. A header has the log, offset and term.
+        """The converted frames by the header of the original batch, least recently used first.
+
+        The header is a unique key because it includes the batch's partition, offset and term.
         """
         self.cached_bytes = 0
 
     async def frames_in_format(
-        self, version: int, stored_frames: bytes, offset: int, max_bytes: int
+        self, format_version: int, stored_frames: bytes, offset: int, max_bytes: int
     ) -> list[bytes]:
-        """Convert stored batches to the format `version`, and return those from `offset` on.
+        """Convert stored batches to the format `format_version`, and return those from `offset` on.
 
         Their total size is at most `max_bytes`, unless the first batch alone is larger. Control batches
         are returned unchanged. Raises CORRUPT_LOG.
@@ -74,13 +76,15 @@ class BatchConverter:
         frames_by_header: dict[BatchHeader, list[bytes]] = {}
         payloads_to_convert: dict[BatchHeader, bytes] = {}
         remaining_bytes = max_bytes
-        for position, header in iterate_frames(stored_frames):
-            if header.version == version or header.control:
-                frames_by_header[header] = [stored_frames[position : position + header.frame_bytes]]
+        for byte_position, header in iterate_frames(stored_frames):
+            if header.version == format_version or header.control:
+                frames_by_header[header] = [
+                    stored_frames[byte_position : byte_position + header.frame_bytes]
+                ]
             else:
                 frames_by_header[header] = self._cached_frames(header)
                 if not frames_by_header[header]:
-                    payloads_to_convert[header] = header.payload(stored_frames, position)
+                    payloads_to_convert[header] = header.payload(stored_frames, byte_position)
                 remaining_bytes -= header.uncompressed_bytes
             if remaining_bytes <= 0 or len(frames_by_header) == BATCHES_MAX:
                 break
@@ -161,44 +165,48 @@ def convert(header: BatchHeader, payload: bytes) -> list[bytes]:
 def _to_native(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
     kafka_records = decompress(payload, header.codec)
     byte_position = 0
-    deltas = offset_deltas(header, (record for record, _ in read_kafka_records(kafka_records)))
-    if not deltas:
+    record_offset_deltas = offset_deltas(
+        header, (record for record, _ in read_kafka_records(kafka_records))
+    )
+    if not record_offset_deltas:
         yield _draft_from_header(header, FORMAT_VERSION, b"", 0, header.span)
-    converted_count = piece_start_delta = (
+    converted_count = output_batch_start_delta = (
         0  # The records and the offsets that the earlier pieces cover.
     )
     while byte_position < len(kafka_records):
         compiled_result = (
             compiled.codec.kafka_to_native(kafka_records, byte_position) if compiled.codec else None
         )
-        records, count, greatest_delta_ms, byte_position = compiled_result or kafka_to_native(
-            kafka_records, byte_position
+        native_records, record_count, greatest_delta_ms, byte_position = (
+            compiled_result or kafka_to_native(kafka_records, byte_position)
         )
-        span = count
+        offset_count = record_count
         if is_sparse(header):
-            piece_deltas = [
-                delta - piece_start_delta
-                for delta in deltas[converted_count : converted_count + count]
+            output_batch_deltas = [
+                delta - output_batch_start_delta
+                for delta in record_offset_deltas[converted_count : converted_count + record_count]
             ]
-            records = _renumber_records(records, piece_deltas)
-            span = (
-                piece_deltas[-1] + 1
+            native_records = _renumber_records(native_records, output_batch_deltas)
+            offset_count = (
+                output_batch_deltas[-1] + 1
                 if byte_position < len(kafka_records)
-                else header.span - piece_start_delta
+                else header.span - output_batch_start_delta
             )
-        converted_count = converted_count + count
-        piece_start_delta = piece_start_delta + span
-        draft = _draft_from_header(header, FORMAT_VERSION, records, count, span)
+        converted_count = converted_count + record_count
+        output_batch_start_delta = output_batch_start_delta + offset_count
+        draft = _draft_from_header(
+            header, FORMAT_VERSION, native_records, record_count, offset_count
+        )
         draft.max_timestamp_ms = header.first_timestamp_ms + greatest_delta_ms
         if header.codec != CODEC_NONE:
             draft.format_and_flags = FORMAT_VERSION | CODEC_ZSTD << CODEC_SHIFT
-            draft.payload = new_compressor().compress(records)
+            draft.payload = new_compressor().compress(native_records)
         yield draft
 
 
-def _renumber_records(serialized_records: bytes, deltas: Sequence[int]) -> bytes:
+def _renumber_records(serialized_records: bytes, new_offset_deltas: Sequence[int]) -> bytes:
     record_set = RecordSet.FromString(serialized_records)
-    for record, offset_delta in zip(record_set.records, deltas, strict=True):
+    for record, offset_delta in zip(record_set.records, new_offset_deltas, strict=True):
         record.offset_delta = offset_delta
     return record_set.SerializeToString()
 
@@ -208,26 +216,30 @@ def _to_kafka(header: BatchHeader, payload: bytes) -> Iterator[BatchDraft]:
         payload = decompress_payload(
             payload, header.codec, header.uncompressed_bytes, new_decompressor()
         )
-    codec = compiled.codec
-    records = codec.native_to_kafka(payload, header.record_count, header.span) if codec else None
-    records = records or native_to_kafka(payload, header)
-    draft = _draft_from_header(
-        header, KAFKA_FORMAT_VERSION, records, header.record_count, header.span
+    compiled_codec = compiled.codec
+    kafka_records = (
+        compiled_codec.native_to_kafka(payload, header.record_count, header.span)
+        if compiled_codec
+        else None
     )
-    if not records:
+    kafka_records = kafka_records or native_to_kafka(payload, header)
+    draft = _draft_from_header(
+        header, KAFKA_FORMAT_VERSION, kafka_records, header.record_count, header.span
+    )
+    if not kafka_records:
         draft.first_timestamp_ms = NO_TIMESTAMP
     yield draft
 
 
 def _draft_from_header(
-    header: BatchHeader, version: int, records: bytes, count: int, span: int
+    header: BatchHeader, format_version: int, records: bytes, record_count: int, offset_count: int
 ) -> BatchDraft:
     return BatchDraft(
         topic_id=header.topic_id,
         partition=header.partition,
-        format_and_flags=version | CODEC_NONE << CODEC_SHIFT,
-        last_offset_delta=span - 1,
-        record_count=count,
+        format_and_flags=format_version | CODEC_NONE << CODEC_SHIFT,
+        last_offset_delta=offset_count - 1,
+        record_count=record_count,
         first_timestamp_ms=header.first_timestamp_ms,
         max_timestamp_ms=header.max_timestamp_ms,
         uncompressed_bytes=len(records),

@@ -32,25 +32,28 @@ class TopicCounters:
     fetched_bytes: int = 0
     follower_fetched_bytes: int = 0
     history_row: list[int] = field(default_factory=lambda: [0] * 4, compare=False)
-    """Records in, bytes in, records out and bytes out, in the metric history's current step."""
+    """The topic's traffic in the current time interval of the node's metric history.
 
-    def count_acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
+    The four values are produced records, produced bytes, fetched records and fetched bytes.
+    """
+
+    def count_acknowledged(self, record_count: int, size_bytes: int, *, duplicate: bool) -> None:
         """Count a produced batch that was acknowledged."""
         if duplicate:
             self.duplicate_batches += 1
         else:
             self.produced_batches += 1
-            self.produced_records += records
+            self.produced_records += record_count
             self.produced_bytes += size_bytes
-            self.history_row[0] += records
+            self.history_row[0] += record_count
             self.history_row[1] += size_bytes
 
-    def count_fetched(self, records: int, size_bytes: int, *, as_follower: bool) -> None:
+    def count_fetched(self, record_count: int, size_bytes: int, *, as_follower: bool) -> None:
         """Count a fetch response that was sent to a reader."""
         self.fetch_responses += 1
-        self.fetched_records += records
+        self.fetched_records += record_count
         self.fetched_bytes += size_bytes
-        self.history_row[2] += records
+        self.history_row[2] += record_count
         self.history_row[3] += size_bytes
         if as_follower:
             self.follower_fetched_bytes += size_bytes
@@ -68,11 +71,14 @@ class TrafficCounters:
         self.error_counts: dict[tuple[str, str], int] = {}
         """The number of errors returned within streams or for whole calls, by method and reason."""
         self.produce_stream_pauses = 0
-        """How often reading from a Produce stream paused at the stream's own limit."""
+        """How many times the node paused reading a Produce stream that had reached its per-stream limit."""
         self.disk_fetches = 0
         """How many reads for a Fetch had to wait for the disk."""
         self.metric_history_row_of: Callable[[int], list[int]] | None = None
-        """Returns the metric history's current row for a topic id."""
+        """Returns the list that counts a topic's traffic in the metric history's current time interval.
+
+        The function takes a topic id, and its result becomes that topic's `TopicCounters.history_row`.
+        """
 
     def topic(self, topic_id: int) -> TopicCounters:
         """Return the counters of an existing topic. Update them at once, and do not keep them."""
@@ -92,9 +98,11 @@ class TrafficCounters:
         """Return the counters of all topics, sorted by topic id."""
         return sorted(self._topics.items())
 
-    def prune(self, exists: Callable[[int], bool]) -> None:
+    def prune(self, topic_exists: Callable[[int], bool]) -> None:
         """Drop the counters of deleted topics."""
         for topic_id in [
-            counted_topic_id for counted_topic_id in self._topics if not exists(counted_topic_id)
+            counted_topic_id
+            for counted_topic_id in self._topics
+            if not topic_exists(counted_topic_id)
         ]:
             del self._topics[topic_id]

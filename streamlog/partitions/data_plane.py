@@ -1,4 +1,4 @@
-"""Composes what the protocols and features of one node share for appending and reading."""
+"""Defines `DataPlane`, through which all protocols of a node append to and read partitions."""
 
 from __future__ import annotations
 
@@ -80,9 +80,9 @@ class DataPlane:
 
     def services(self, handlers: HandlerFactory) -> list[Service]:
         """Return the services that other nodes call."""
-        serve = handlers.stream(partial(watermarks.serve_watermarks, self.partitions))
+        watermarks_handler = handlers.stream(partial(watermarks.serve_watermarks, self.partitions))
         return [
-            Service(watermarks.SERVICE, {}, {"Watermarks": serve}, nodes_only=True),
+            Service(watermarks.SERVICE, {}, {"Watermarks": watermarks_handler}, nodes_only=True),
             self.leader_calls.service(),
         ]
 
@@ -112,9 +112,9 @@ class DataPlane:
         await self.remote_cache.stop()
         await self.leader_calls.stop()
 
-    def _resize_budgets(self, now: NodeConfig) -> None:
-        self.produce_budget.set_limit(now.node_inflight_bytes)
-        self.fetch_budget.set_limit(now.fetch_buffer_bytes)
+    def _resize_budgets(self, new_config: NodeConfig) -> None:
+        self.produce_budget.set_limit(new_config.node_inflight_bytes)
+        self.fetch_budget.set_limit(new_config.fetch_buffer_bytes)
 
 
 def log_task_failure(error: BaseException) -> None:

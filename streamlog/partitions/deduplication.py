@@ -1,7 +1,8 @@
-"""Appends a batch without the records whose ids were stored within the window (ADR 37).
+"""Drops produced records whose record ids were stored within the deduplication window (ADR 37).
 
 Invariant: as in `partition`, nothing waits between the check and the proposal, and an offset is
-reported only once it is committed. An appended batch commits after every record that it repeats.
+reported only once it is committed. An appended batch commits after the stored originals of all the
+records that were dropped from it.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class Deduplicator:
     """Drops produced records whose record ids were already stored within the deduplication window."""
 
     def __init__(self, ids: RecordIdIndexes) -> None:
-        self._ids = ids
+        self._record_id_indexes = ids
         self._compressor = new_compressor()
         self._decompressor = new_decompressor()
 
@@ -43,10 +44,10 @@ class Deduplicator:
         now_ms: int,
         holder: str,
     ) -> PartitionAppendResult:
-        """Append a batch like `LocalPartition.append`, but without the records whose ids are known.
+        """Append a batch like `LocalPartition.append`, but drop the records whose ids are already stored.
 
-        The batch must be valid and have the flag DEDUPLICATE. `holder` is the user or topic whose share
-        of the memory for record ids the new ids use. Raises StreamlogError.
+        The batch must be valid and have the flag DEDUPLICATE. `holder` is the user or topic that is charged
+        for the memory in which the new record ids are kept. Raises StreamlogError.
         """
         if not config.deduplication_window_ms:
             raise StreamlogError(
@@ -57,8 +58,8 @@ class Deduplicator:
         if draft.base_sequence:
             raise invalid_field_error("base_sequence of a batch with ids", draft.base_sequence, "0")
         partition.proposer.flush_producer(draft.producer_id)  # For `_is_new_batch`.
-        since_ms = now_ms - config.deduplication_window_ms
-        index = self._ids.index(partition, since_ms)
+        window_start_ms = now_ms - config.deduplication_window_ms
+        record_id_index = self._record_id_indexes.index(partition, window_start_ms)
         sent_record_set = decode_payload(
             draft.payload, draft.codec, draft.uncompressed_bytes, self._decompressor
         )
@@ -71,21 +72,23 @@ class Deduplicator:
         offsets_by_id: dict[bytes, int] = {}
         new_records_by_id: dict[bytes, Record] = {}
         for record_id, record in zip(record_ids, sent_record_set.records, strict=True):
-            offset, append_time_ms = index.positions.get(record_id, (0, since_ms))
-            if append_time_ms > since_ms:  # An unknown id counts as one that has left the window.
+            offset, append_time_ms = record_id_index.positions.get(record_id, (0, window_start_ms))
+            if (
+                append_time_ms > window_start_ms
+            ):  # An unknown id counts as one that has left the window.
                 offsets_by_id[record_id] = offset
             else:
                 new_records_by_id.setdefault(record_id, record)
         if not new_records_by_id:
             commit_future = partition.when_committed(max(offsets_by_id.values()) + 1)
-            append = PartitionAppendResult(
+            append_result = PartitionAppendResult(
                 commit_future, offsets_by_id[record_ids[0]], duplicate=True
             )
         else:
             # A retry that arrives after the window stays whole, so its sequence identifies it.
             if _is_new_batch(partition, draft):
-                if capacity_error := self._ids.capacity_error(
-                    index, len(new_records_by_id), holder
+                if capacity_error := self._record_id_indexes.capacity_error(
+                    record_id_index, len(new_records_by_id), holder
                 ):
                     raise capacity_error
                 if len(new_records_by_id) < len(record_ids):
@@ -95,25 +98,28 @@ class Deduplicator:
                     check_batch_size(draft.payload, config.max_batch_bytes)
             # Stamping recomputes the checksum.
             draft = replace(draft, format_and_flags=draft.format_and_flags & ~format_.DEDUPLICATE)
-            append = partition.append(
+            append_result = partition.append(
                 draft,
                 expected_end_offset=expected_end_offset,
                 append_time_ms=now_ms,
                 may_wait=False,
             )
-            if append.error or append.duplicate:
-                return append
-            self._ids.add(
-                index, StoredRecordIds(tuple(new_records_by_id), append.base_offset, now_ms, holder)
+            if append_result.error or append_result.duplicate:
+                return append_result
+            self._record_id_indexes.add(
+                record_id_index,
+                StoredRecordIds(
+                    tuple(new_records_by_id), append_result.base_offset, now_ms, holder
+                ),
             )
             offsets_by_id.update(
                 (new_id, offset)
-                for offset, new_id in enumerate(new_records_by_id, append.base_offset)
+                for offset, new_id in enumerate(new_records_by_id, append_result.base_offset)
             )
-            append.removed_duplicates = len(record_ids) - len(new_records_by_id)
+            append_result.removed_duplicates = len(record_ids) - len(new_records_by_id)
         if len(new_records_by_id) < len(record_ids):
-            append.offsets = [offsets_by_id[sent_id] for sent_id in record_ids]
-        return append
+            append_result.offsets = [offsets_by_id[sent_id] for sent_id in record_ids]
+        return append_result
 
     def _rebuild_batch_with(self, draft: BatchDraft, kept_record_set: RecordSet) -> BatchDraft:
         for index, record in enumerate(kept_record_set.records):

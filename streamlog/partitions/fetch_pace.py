@@ -15,11 +15,14 @@ from collections.abc import Callable
 from typing import Final
 
 BURST_BYTES: Final = 128 << 10
-"""The size of a burst, in addition to the bytes needed to keep up with appends."""
+"""How many bytes a reader that is catching up may receive between two pauses, at least.
+
+Each such burst also gets the bytes that the reader needs to keep up with new appends.
+"""
 PAUSE_S: Final = 0.002
 CATCH_UP_FACTOR: Final = 2
 QUIET_AFTER_S: Final = 0.25
-"""Pacing ends after this long without an append."""
+"""How long after the node's last append a reader that is catching up is no longer slowed down."""
 
 
 class FetchPacer:
@@ -35,18 +38,20 @@ class FetchPacer:
 
     def response_bytes_max(self, max_bytes: int) -> int:
         """Return the size limit for the next Fetch response, which is lower while the node appends."""
-        is_quiet = self._loop.time() >= self._pacing_ends_at_s
-        return max_bytes if is_quiet else min(max_bytes, self._burst_bytes)
+        has_pacing_ended = self._loop.time() >= self._pacing_ends_at_s
+        return max_bytes if has_pacing_ended else min(max_bytes, self._burst_bytes)
 
     async def count_and_pause(self, size_bytes: int) -> None:
         """Count the bytes of a Fetch response, and pause after each burst while the node is appending."""
         self._burst_bytes_left -= size_bytes
         if self._burst_bytes_left > 0:
             return
-        new_bytes = self._appended_bytes() - self._appended_bytes_at_last_burst
-        self._appended_bytes_at_last_burst += new_bytes
-        self._burst_bytes = self._burst_bytes_left = BURST_BYTES + CATCH_UP_FACTOR * new_bytes
-        if new_bytes:
+        newly_appended_bytes = self._appended_bytes() - self._appended_bytes_at_last_burst
+        self._appended_bytes_at_last_burst += newly_appended_bytes
+        self._burst_bytes = self._burst_bytes_left = (
+            BURST_BYTES + CATCH_UP_FACTOR * newly_appended_bytes
+        )
+        if newly_appended_bytes:
             self._pacing_ends_at_s = self._loop.time() + QUIET_AFTER_S
         if self._loop.time() < self._pacing_ends_at_s:
             await asyncio.sleep(PAUSE_S)

@@ -1,4 +1,4 @@
-"""Checks the records of a batch in Kafka's format, and recodes it as its topic requires.
+"""Validates a batch in Kafka's format, and compresses or decompresses it as its topic requires.
 
 Small batches are checked on the event loop by the compiled codec, and all others on the worker.
 
@@ -23,9 +23,12 @@ from streamlog.storage.validation import TIMESTAMP_MS_MAX, check_batch_size, inv
 
 ON_LOOP_BYTES_MAX: Final = 1024 * 1024
 """The largest uncompressed batch to check on the event loop, in one call of the compiled codec."""
-ON_LOOP_PACKED_BYTES_MAX: Final = 8 * 1024
+ON_LOOP_COMPRESSED_BYTES_MAX: Final = 8 * 1024
 ON_LOOP_INFLATED_BYTES_MAX: Final = 64 * 1024
-"""Decompressing up to this size costs less than handing the work to a thread."""
+"""The most bytes that a Kafka batch may decompress to on the event loop.
+
+Decompressing up to this size costs less than handing the work to a thread.
+"""
 
 
 async def validate_kafka_batch(
@@ -40,10 +43,14 @@ async def validate_kafka_batch(
     codec = draft.codec
     check_batch_size(payload, config.max_batch_bytes)
     if codec == CODEC_NONE:
-        is_quick = config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
+        can_check_on_event_loop = (
+            config.compression_type != "zstd" and len(payload) <= ON_LOOP_BYTES_MAX
+        )
     else:
-        is_quick = config.compression_type != "none" and len(payload) <= ON_LOOP_PACKED_BYTES_MAX
-    if is_quick:
+        can_check_on_event_loop = (
+            config.compression_type != "none" and len(payload) <= ON_LOOP_COMPRESSED_BYTES_MAX
+        )
+    if can_check_on_event_loop:
         try:
             uncompressed_payload = decompress(payload, codec, ON_LOOP_INFLATED_BYTES_MAX)
         except MalformedPayload:

@@ -16,7 +16,7 @@ from streamlog.model.kafka_records import read_kafka_records
 from streamlog.v1.record_pb2 import RecordSet
 
 ALL_HAVE_KEYS: Final = -1
-"""The index that means that every record has a key."""
+"""The value that `first_without_key` returns instead of an index if every record has a key."""
 
 
 def missing_key_error(
@@ -43,8 +43,8 @@ def refuse_keyless_record(topic: str, index: int) -> None:
 def first_without_key(uncompressed_payload: bytes, is_kafka: bool) -> int:
     """Return the index of the first record without a key in a valid payload, or ALL_HAVE_KEYS.
 
-    `uncompressed_payload` is the uncompressed payload. For Kafka's format, this may fall back on slow Python code.
-    Call it on the event loop only for a Kafka payload that the C extension has validated.
+    For Kafka's format, this may fall back on slow Python code. Call it on the event loop only for a
+    Kafka payload that the C extension has validated.
     """
     index = (
         compiled.codec.first_without_key(uncompressed_payload, is_kafka) if compiled.codec else None
@@ -58,9 +58,11 @@ def reference_first_without_key(uncompressed_payload: bytes, is_kafka: bool) -> 
     The C code must give the same results as this function.
     """
     if is_kafka:
-        has_key = [record.key is not None for record, _ in read_kafka_records(uncompressed_payload)]
+        key_presence_flags = [
+            record.key is not None for record, _ in read_kafka_records(uncompressed_payload)
+        ]
     else:
-        has_key = list(
+        key_presence_flags = list(
             map(methodcaller("HasField", "key"), RecordSet.FromString(uncompressed_payload).records)
         )
-    return ALL_HAVE_KEYS if all(has_key) else has_key.index(False)
+    return ALL_HAVE_KEYS if all(key_presence_flags) else key_presence_flags.index(False)

@@ -1,7 +1,8 @@
-"""The one way for a node to find and call the leader of a partition, on this node or another.
+"""Sends a node's internal requests to the leader of a partition, on this node or another.
 
-`call` is what a feature uses. All its calls to one node share a stream, because thousands may wait
-at a time, and for as long as they like. Pings distinguish an idle node from one that is gone.
+Features such as queues use `PartitionLeaderCalls.call`. All calls to one node share a stream,
+because thousands may wait at a time, with no time limit. Pings distinguish an idle node from one
+that is gone.
 
 Two kinds of call concern many partitions at once, and keep the methods that older releases serve:
 `list_offsets`, and the stream of watermarks, for which `connect` opens the channel.
@@ -46,7 +47,7 @@ from streamlog.v1.log_service_pb2 import ListOffsetsRequest, ListOffsetsResponse
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
 CALLS_MAX: Final = 200_000
 """The most calls that may be open to one other node. Queue readers alone cannot reach this limit."""
-PING_S: Final = 0.5
+LEADER_PING_INTERVAL_S: Final = 0.5
 SILENCE_S: Final = 3.0
 LIST_OFFSETS_TIMEOUT_MS: Final = 5_000.0
 
@@ -100,11 +101,11 @@ class PartitionLeaderCalls:
     def register_with_owner(
         self,
         method: str,
-        kind: type[RequestT],
+        request_type: type[RequestT],
         handler: Callable[[LocalPartition, RequestT, Owner | None], Awaitable[Message]],
     ) -> None:
         """Register a handler like `register`, which also gets the `owner` argument of `call`."""
-        self._handlers[method] = kind, handler
+        self._handlers[method] = request_type, handler
 
     def service(self) -> Service:
         """Return the gRPC service through which other nodes call the partitions that this node leads."""
@@ -141,10 +142,10 @@ class PartitionLeaderCalls:
             return await list_offsets(self._partitions, request)
         if (address := self._view.address_of(leader)) is None:
             raise leader_unavailable_error(f"the address of node {leader} is not known")
-        data = await self._log_service.call(
+        serialized_response = await self._log_service.call(
             address, "ListOffsets", request.SerializeToString(), LIST_OFFSETS_TIMEOUT_MS
         )
-        return parse(ListOffsetsResponse, data)
+        return parse(ListOffsetsResponse, serialized_response)
 
     async def call(
         self,
@@ -225,8 +226,8 @@ class PartitionLeaderCalls:
             tasks_by_call_id.pop(call.id, None)
             outbox.put(response)
 
-        def take(data: bytes) -> None:
-            call = parse(CallRequest, data)
+        def take(serialized_call: bytes) -> None:
+            call = parse(CallRequest, serialized_call)
             if call.method:
                 tasks_by_call_id[call.id] = tasks.start(answer(call), call.method)
             elif not call.id:
@@ -293,31 +294,33 @@ class _CallLink:
             with suppress(CallFailed):
                 stream = self._channel.stream(f"/{SERVICE}/Call")
                 self._ping()
-                reader = receive_until_silent(stream, self._handle_response)
-                await run_duplex(reader, self._requests.drain(stream), drain=False)
+                receive_coroutine = receive_until_silent(stream, self._handle_response)
+                await run_duplex(receive_coroutine, self._requests.drain(stream), drain=False)
         finally:
             self.has_ended = True
             if self._next_ping is not None:
                 self._next_ping.cancel()
-            for answer in self._open_calls.values():
-                if not answer.done():
-                    answer.set_result(None)
+            for response_future in self._open_calls.values():
+                if not response_future.done():
+                    response_future.set_result(None)
             await self._channel.close()
 
     def _handle_response(self, data: bytes) -> None:
         response = parse(CallResponse, data)
-        if (answer := self._open_calls.get(response.id)) is not None and not answer.done():
-            answer.set_result(response)
+        if (
+            response_future := self._open_calls.get(response.id)
+        ) is not None and not response_future.done():
+            response_future.set_result(response)
 
     def _ping(self) -> None:
         self._requests.put(CallRequest())
-        self._next_ping = self._loop.call_later(PING_S, self._ping)
+        self._next_ping = self._loop.call_later(LEADER_PING_INTERVAL_S, self._ping)
 
 
 async def receive_until_silent(
-    stream: ClientStream | ServerStream, take: Callable[[bytes], None]
+    stream: ClientStream | ServerStream, on_message: Callable[[bytes], None]
 ) -> None:
-    """Pass each received message to the callback `take`, until the stream ends or falls silent.
+    """Pass each received message to the callback `on_message`, until the stream ends or falls silent.
 
     The stream counts as silent after about SILENCE_S seconds without a message.
     """
@@ -326,11 +329,13 @@ async def receive_until_silent(
 
     def hear(data: bytes) -> None:
         nonlocal last_contact_s
-        if (now_s := loop.time()) > last_contact_s + PING_S / 2 and not silence.expired():
+        if (
+            now_s := loop.time()
+        ) > last_contact_s + LEADER_PING_INTERVAL_S / 2 and not silence_timeout.expired():
             last_contact_s = now_s
-            silence.reschedule(now_s + SILENCE_S)
-        take(data)
+            silence_timeout.reschedule(now_s + SILENCE_S)
+        on_message(data)
 
     with suppress(TimeoutError):
-        async with asyncio.timeout(SILENCE_S) as silence:
+        async with asyncio.timeout(SILENCE_S) as silence_timeout:
             await receive_each(stream, hear)

@@ -15,7 +15,7 @@ from streamlog.partitions.per_partition import answer_each_in_order, answer_from
 from streamlog.v1 import log_service_pb2
 
 ABORTED_BYTES_MAX: Final = 1 << 20
-"""How far a search for the next record reads through aborted batches."""
+"""The most bytes of aborted transactions' batches that a search for the next record skips."""
 READ_BYTES: Final = 64 << 10
 
 Query = log_service_pb2.OffsetQuery
@@ -77,14 +77,14 @@ async def _look_up_offset(
         case log_service_pb2.OFFSET_SPEC_EARLIEST:
             return partition.first_offset(), None
         case log_service_pb2.OFFSET_SPEC_LATEST:
-            end = await partition.last_offset()
+            end_offset = await partition.last_offset()
             answer.finished_erasure = finished_erasure_position(partition.group)
-            return end, None
+            return end_offset, None
         case log_service_pb2.OFFSET_SPEC_TIMESTAMP:
             return await partition.offset_for_timestamp(query.timestamp_ms)
         case log_service_pb2.OFFSET_SPEC_RECORD:
             answer.log_start_offset = partition.first_offset()
-            answer.high_watermark = end = partition.readable_end
+            answer.high_watermark = end_offset = partition.readable_end
             offset_and_timestamp = await partition.record_at(
                 await _skip_aborted_batches(partition, Offset(query.offset))
             )
@@ -94,7 +94,7 @@ async def _look_up_offset(
                     offset_and_timestamp and offset_and_timestamp[0] >= open_transaction_offset
                 )
             answer.has_holes = has_holes(partition.group)
-            return offset_and_timestamp or (max(query.offset, end), None)
+            return offset_and_timestamp or (max(query.offset, end_offset), None)
         case _:
             raise StreamlogError(
                 Reason.INVALID_REQUEST,

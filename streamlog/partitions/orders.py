@@ -29,18 +29,25 @@ from streamlog.storage.segments.orders import (
 )
 
 UNERASED_KEYS_MAX: Final = 10_000
-"""The most keys of one partition that may wait to be erased in the object store. Their digests are
-part of the log's state until then."""
+"""The most record keys of one partition that may wait to be erased in the object store.
+
+Until then, the keys' digests are part of the log's state.
+"""
 
 
 def has_holes(group: ReplicatedGroup) -> bool:
     """Return whether the partition's retained offsets may have gaps, from cleaning or from aborts."""
     log = cast("GroupLog", group.log)
-    table = None if log.needs_install else log.records.transactions
-    end = max(log.orders[-1].rewrite_below if log.orders else 0, table.aborted_end if table else 0)
+    transaction_table = None if log.needs_install else log.records.transactions
+    holes_end_position = max(
+        log.orders[-1].rewrite_below if log.orders else 0,
+        transaction_table.aborted_end if transaction_table else 0,
+    )
     tier = log.orders[-1].tier if log.orders else None
-    holes_end = max(group.creation.offset_at(Position(end)), tier.holes_end if tier else 0)
-    return holes_end > start_offset(group)
+    holes_end_offset = max(
+        group.creation.offset_at(Position(holes_end_position)), tier.holes_end if tier else 0
+    )
+    return holes_end_offset > start_offset(group)
 
 
 def finished_erasure_position(group: ReplicatedGroup) -> Position:
@@ -94,24 +101,25 @@ class CleaningOrderIssuer:
                 await self._issue_order_to_move_start(position)
 
     async def issue_order(
-        self, plan: Callable[[CleaningOrder], CleaningOrder | None]
+        self, plan_order: Callable[[CleaningOrder], CleaningOrder | None]
     ) -> CleaningOrder | None:
-        """Append the cleaning order that the callback `plan` returns, and return that order.
+        """Append the cleaning order that the callback `plan_order` returns, and return that order.
 
-        `plan` gets a copy of the previous order, with the position of the new entry. If `plan` returns
+        `plan_order` gets a copy of the previous order, with the position of the new entry. If `plan_order` returns
         None, nothing is appended.
         """
         async with self._lock:
-            return await self._issue_order_locked(plan)
+            return await self._issue_order_locked(plan_order)
 
     async def erase_keys(
         self, keys: Sequence[bytes], salt: bytes, *, is_noted: bool = True
     ) -> Position:
-        """Order every replica to remove all present records of 1 to `erasure.KEYS_MAX` keys.
+        """Order every replica to remove all existing records that have one of these keys.
 
-        `salt` is random. Return the order's log position, with which `StoredRecords.has_erased` checks
-        the progress. With `is_noted`, later orders repeat that position, so that tables which were
-        built from the topic learn of the erasure. That needs cluster version 17.
+        There must be 1 to `erasure.KEYS_MAX` keys. `salt` is random bytes for hashing them. Return the
+        order's log position, with which `StoredRecords.has_erased` checks the progress. With `is_noted`,
+        later cleaning orders repeat that position, so that tables which were built from the topic learn of
+        the erasure. That needs cluster version 17.
         """
         erasure = Erasure.from_keys(keys, salt)
 
@@ -143,18 +151,19 @@ class CleaningOrderIssuer:
         return order.position
 
     async def _issue_order_to_move_start(self, position: Position) -> None:
-        start = self._group.creation.offset_at(position)
+        new_start_offset = self._group.creation.offset_at(position)
         data_start = await self._data_end_before(position)
         await self._issue_order_locked(
             lambda last_order: (
-                replace(last_order, start=start, data_start=data_start)
-                if start > start_offset(self._group) and start >= last_order.start
+                replace(last_order, start=new_start_offset, data_start=data_start)
+                if new_start_offset > start_offset(self._group)
+                and new_start_offset >= last_order.start
                 else None
             )
         )
 
     async def _issue_order_locked(
-        self, plan: Callable[[CleaningOrder], CleaningOrder | None]
+        self, plan_order: Callable[[CleaningOrder], CleaningOrder | None]
     ) -> CleaningOrder | None:
         group = self._group
         log = self._log
@@ -169,7 +178,9 @@ class CleaningOrderIssuer:
                 )
         if not group.is_established_leader or group.term != term:
             raise NotLeader(group.creation.group_id, group.term, group.leader)
-        if (order := plan(replace(last_order, position=log.end.end, erasure=None))) is not None:
+        if (
+            order := plan_order(replace(last_order, position=log.end.end, erasure=None))
+        ) is not None:
             clock = log.segment_log.directory.resources.clock
             draft = cleaning_order_draft(group.creation, order, clock.wall_ms())
             await asyncio.shield(group.propose_control(draft).committed)
@@ -183,10 +194,10 @@ class CleaningOrderIssuer:
         creation = self._group.creation
         if not creation.slot_bits and position >= self._log.start.end:
             try:
-                state, boundary = await self._log.segment_log.state_at(position)
+                log_state, state_position = await self._log.segment_log.state_at(position)
             except (LogCorrupt, OffsetOutOfRange, OSError):
                 pass  # Damage must not prevent the deletion of the damaged records.
             else:
-                if boundary == position:
-                    return Offset(state.data_end)
+                if state_position == position:
+                    return Offset(log_state.data_end)
         return creation.offset_at(position)

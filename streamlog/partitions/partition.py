@@ -66,8 +66,8 @@ from streamlog.storage.validation import TIMESTAMP_MS_MAX
 UNCOMMITTED_BATCHES_PER_PRODUCER = 5
 BARRIER_TIMEOUT_S = 5.0
 """The longest wait for a majority to confirm the leader."""
-LAG_TIMEOUT_S = 1.0
-"""The longest time for which `record_at` waits for the object store."""
+LAG_LOOKUP_TIMEOUT_S = 1.0
+"""The longest time for which `record_at`, which measures consumer lag, waits for the object store."""
 
 
 class StoredBatchRun(NamedTuple):
@@ -85,18 +85,21 @@ class StoredBatchRun(NamedTuple):
     @classmethod
     def from_frames(cls, frames: bytes) -> StoredBatchRun:
         """Wrap one or more whole stored batches, and compute their end offset and record count."""
-        position = end = records = 0
+        byte_position = end_offset = record_count = 0
         is_native = True
-        while position < len(frames):
-            length, _, end = read_size_and_offsets(frames, position)
-            records += count_user_records(frames, position)
-            is_native &= frames[position + VERSION_POSITION] == FORMAT_VERSION
-            position += length
-        return cls(frames, Offset(end), records, is_native)
+        while byte_position < len(frames):
+            frame_size_bytes, _, end_offset = read_size_and_offsets(frames, byte_position)
+            record_count += count_user_records(frames, byte_position)
+            is_native &= frames[byte_position + VERSION_POSITION] == FORMAT_VERSION
+            byte_position += frame_size_bytes
+        return cls(frames, Offset(end_offset), record_count, is_native)
 
 
 Watcher = Callable[["LocalPartition"], None]
-"""A synchronous callback for when the commit advances, or readers may have to go elsewhere."""
+"""A synchronous callback that tells a reader to check a partition again.
+
+It is called when the commit advances, or when this replica may no longer be able to serve readers.
+"""
 
 
 class LocalPartition:
@@ -118,9 +121,9 @@ class LocalPartition:
         self.transactions = PartitionTransactions(self)
         self._watchers: dict[Watcher, None] = {}
         self._commit_waiters: list[tuple[int, int, Future[None]]] = []
-        self._waiter_count = 0
+        self._last_waiter_sequence = 0
         self._cached_data_start = (Position(0), Offset(0))
-        """A start of the log, and the cached result of `data_start` for it."""
+        """The log's start position when `data_start` was last computed, and the offset that resulted."""
         group.add_observer(self)
 
     # Appending.
@@ -173,9 +176,9 @@ class LocalPartition:
             self._check_inflight_limit(draft.producer_id)
         if append_time_ms is None:
             return proposer.add(draft, may_wait=may_wait)
-        append = proposer.add(draft.with_append_time(append_time_ms), may_wait=may_wait)
-        append.append_time_ms = append_time_ms
-        return append
+        append_result = proposer.add(draft.with_append_time(append_time_ms), may_wait=may_wait)
+        append_result.append_time_ms = append_time_ms
+        return append_result
 
     def _when_error_may_be_sent(self, refusal: StreamlogError) -> Future[Any] | None:
         """Return a future that is done once an append's error may be sent to the producer, or None.
@@ -209,7 +212,11 @@ class LocalPartition:
         return isinstance(sequence_check, DuplicateBatch)
 
     def check_producers_remembered_since(self, offset: int) -> None:
-        """Raise CONDITION_FAILED if a producer that wrote at or after `offset` may have been forgotten."""
+        """Raise CONDITION_FAILED if the log may have forgotten a producer that wrote since `offset`.
+
+        The log keeps the sequence numbers of a limited number of idempotent producers, and cannot detect
+        the retries of one that it has forgotten.
+        """
         end_offset = self.log.data_end
         # The log forgets its oldest producer first, but spares those with an open transaction.
         producers_max = PRODUCERS_MAX - OPEN_TRANSACTIONS_MAX
@@ -252,8 +259,8 @@ class LocalPartition:
         if self.group.is_established_leader and end <= self.group.commit_end:
             return None
         waiter: Future[None] = asyncio.get_running_loop().create_future()
-        self._waiter_count += 1
-        heapq.heappush(self._commit_waiters, (end, self._waiter_count, waiter))
+        self._last_waiter_sequence += 1
+        heapq.heappush(self._commit_waiters, (end, self._last_waiter_sequence, waiter))
         return waiter
 
     def _release_commit_waiters(self) -> None:
@@ -291,9 +298,11 @@ class LocalPartition:
     @property
     def open_transaction_offset(self) -> Offset | None:
         """The offset of the first open transaction, where read-committed readers stop, or None."""
-        if (stable := self.log.records.stable_end(end := self.group.commit_end)) == end:
+        if (
+            stable_end := self.log.records.stable_end(commit_end := self.group.commit_end)
+        ) == commit_end:
             return None
-        return max(self.start, self.creation.offset_at(stable))
+        return max(self.start, self.creation.offset_at(stable_end))
 
     def has_data_at(self, offset: Offset, *, uncommitted: bool = False) -> bool:
         """Return whether there is something to read at the offset. Raises OffsetOutOfRange.
@@ -301,13 +310,13 @@ class LocalPartition:
         An offset beyond the high watermark is not always an error, because a new leader may not know
         yet how far the log is committed.
         """
-        end = self.readable_end
+        readable_end = self.readable_end
         is_beyond_log_end = self.group.is_established_leader and offset > self.creation.offset_at(
             self.log.end.end
         )
         if offset < self.start or is_beyond_log_end:
-            raise OffsetOutOfRange(offset, self.start, end)
-        if offset >= end or (
+            raise OffsetOutOfRange(offset, self.start, readable_end)
+        if offset >= readable_end or (
             not self.group.is_established_leader and self._has_uncommitted_removals()
         ):
             return False
@@ -371,29 +380,29 @@ class LocalPartition:
     def _prepare_read_at(
         self, offset: Offset, is_read_uncommitted: bool
     ) -> tuple[StoredRecords, Position, LogTransactions | None]:
-        """Return what a read at this offset needs: the records, where to stop, and the transactions.
+        """Return the replica's stored records, the position where a read must stop, and the transactions.
 
         The transactions serve to hide aborted batches, and are None if nothing must be hidden. Raises
         OFFSET_NOT_AVAILABLE or LogCorrupt.
         """
-        records = self.log.records
-        end = self.group.commit_end
-        if records.orders and not records.may_serve(offset, self.group.commit_end):
+        stored_records = self.log.records
+        commit_end = self.group.commit_end
+        if stored_records.orders and not stored_records.may_serve(offset, self.group.commit_end):
             raise StreamlogError(
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"this replica of partition {self.number} must catch up with its compaction first",
                 retry_after_ms=200,
             )
-        if is_read_uncommitted or (transactions := records.transactions) is None:
-            return records, end, None
-        stable_end = records.stable_end(end)
-        if stable_end < end and offset >= self.creation.offset_at(stable_end):
+        if is_read_uncommitted or (transactions := stored_records.transactions) is None:
+            return stored_records, commit_end, None
+        stable_end = stored_records.stable_end(commit_end)
+        if stable_end < commit_end and offset >= self.creation.offset_at(stable_end):
             raise StreamlogError(  # A truncation has removed a marker since `has_data_at`.
                 Reason.OFFSET_NOT_AVAILABLE,
                 f"a transaction is open in partition {self.number}",
                 retry_after_ms=50,
             )
-        return records, stable_end, transactions
+        return stored_records, stable_end, transactions
 
     @property
     def data_end(self) -> Offset:
@@ -457,11 +466,11 @@ class LocalPartition:
         If all records are older, return the high watermark and None. Raises the same errors as
         `last_offset`.
         """
-        end = await self.last_offset()
+        high_watermark = await self.last_offset()
         offset_and_timestamp = await self._find_first_record(self.start, timestamp_ms)
         return (
-            (end, None)
-            if offset_and_timestamp is None or offset_and_timestamp[0] >= end
+            (high_watermark, None)
+            if offset_and_timestamp is None or offset_and_timestamp[0] >= high_watermark
             else offset_and_timestamp
         )
 
@@ -471,14 +480,14 @@ class LocalPartition:
         Negative timestamps are ignored. The search bisects, because the indexes may include deleted
         or uncommitted records. Raises as `last_offset` does.
         """
-        end = await self.last_offset()
+        high_watermark = await self.last_offset()
         newest_match = None
         low_ms = 0
         high_ms = TIMESTAMP_MS_MAX
         while low_ms <= high_ms:
             middle_ms = (low_ms + high_ms) // 2
             offset_and_timestamp = await self._find_first_record(self.start, middle_ms)
-            if offset_and_timestamp is None or offset_and_timestamp[0] >= end:
+            if offset_and_timestamp is None or offset_and_timestamp[0] >= high_watermark:
                 high_ms = middle_ms - 1
             else:
                 newest_match = offset_and_timestamp
@@ -500,7 +509,7 @@ class LocalPartition:
         tier = self.log.orders[-1].tier if self.log.orders else None
         if tier is not None and search_offset < self.log.records.remote_end:
             with suppress(TimeoutError, StreamlogError):
-                async with asyncio.timeout(LAG_TIMEOUT_S):
+                async with asyncio.timeout(LAG_LOOKUP_TIMEOUT_S):
                     return await self._find_first_record(search_offset)
             return search_offset, max(tier.max_timestamp_ms, 0)
         return await self._find_first_record(search_offset) if search_offset < end else None
@@ -525,8 +534,8 @@ class LocalPartition:
     async def trim(self, before: Offset, *, is_exact: bool) -> Offset:
         """Delete the records below an offset on all replicas, and return the new start offset.
 
-        See `CleaningOrderIssuer.move_start` for `is_exact`. Raises OffsetOutOfRange if the offset is above the
-        readable end.
+        Unless `is_exact` is set, a batch that spans the offset may be kept whole (see
+        `CleaningOrderIssuer.move_start`). Raises OffsetOutOfRange if the offset is above the readable end.
         """
         await self.last_offset()  # Bring the upper bound for `before` up to date.
         if before > self.readable_end:

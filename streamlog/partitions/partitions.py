@@ -24,7 +24,7 @@ class LocalPartitions(CallerBoundService):
         self._host = host
         self._partitions: dict[int, LocalPartition] = {}
 
-    def find(self, topic_id: int, number: int) -> LocalPartition:
+    def find(self, topic_id: int, partition_number: int) -> LocalPartition:
         """Return the local replica.
 
         Raises UNKNOWN_TOPIC, PERMISSION_DENIED or UNKNOWN_PARTITION. If this node has no replica,
@@ -34,7 +34,7 @@ class LocalPartitions(CallerBoundService):
         if topic is None:
             raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic has the id {topic_id}")
         self.permit.require(topic_id)
-        return self._find_in_topic(topic, number)
+        return self._find_in_topic(topic, partition_number)
 
     def _find_in_topic(self, topic: Topic, partition_number: int) -> LocalPartition:
         if not 0 <= partition_number < len(topic.partitions):
@@ -57,19 +57,19 @@ class LocalPartitions(CallerBoundService):
         self._partitions[group_id] = partition
         return partition
 
-    def find_leader(self, topic_id: int, number: int) -> LocalPartition:
+    def find_leader(self, topic_id: int, partition_number: int) -> LocalPartition:
         """Return the local replica, which must lead. Raises the same errors as `find`."""
-        partition = self.find(topic_id, number)
+        partition = self.find(topic_id, partition_number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)
         return partition
 
-    def find_leader_in_topic(self, topic: Topic, number: int) -> LocalPartition:
+    def find_leader_in_topic(self, topic: Topic, partition_number: int) -> LocalPartition:
         """Return the local replica of a topic's partition, or raise unless that replica is the leader.
 
         The caller must already have checked that the topic may be accessed.
         """
-        partition = self._find_in_topic(topic, number)
+        partition = self._find_in_topic(topic, partition_number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)
         return partition

@@ -38,28 +38,28 @@ PartitionAnswerT = TypeVar("PartitionAnswerT", bound=PartitionAnswer)
 
 async def answer_each_in_order(
     field_name: str,
-    questions: Sequence[QuestionT],
-    answer: Callable[[QuestionT], Awaitable[AnswerT]],
+    request_items: Sequence[QuestionT],
+    answer_item: Callable[[QuestionT], Awaitable[AnswerT]],
 ) -> list[AnswerT]:
-    """Answer each question, and return the answers in the same order.
+    """Answer each per-partition item of a request concurrently, and return the answers in order.
 
     Args:
-        field_name: The name of the questions in the request, for the error message.
-        questions: From 1 to ITEMS_PER_REQUEST_MAX items.
-        answer: Answers one question. It must put that question's error into the answer.
+        field_name: The name of the request's field that holds the items, for the error message.
+        request_items: From 1 to ITEMS_PER_REQUEST_MAX items.
+        answer_item: Answers one item. It must put that item's error into the answer.
 
     Raises:
-        StreamlogError: There are no questions, or too many (INVALID_REQUEST).
+        StreamlogError: There are no items, or too many (INVALID_REQUEST).
     """
-    if not 1 <= len(questions) <= ITEMS_PER_REQUEST_MAX:
+    if not 1 <= len(request_items) <= ITEMS_PER_REQUEST_MAX:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"{len(questions)} {field_name} in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed",
+            f"{len(request_items)} {field_name} in one call, 1 to {ITEMS_PER_REQUEST_MAX} are allowed",
         )
     answers: list[AnswerT] = []
-    for start_index in range(0, len(questions), CONCURRENT_PARTITIONS_MAX):
+    for start_index in range(0, len(request_items), CONCURRENT_PARTITIONS_MAX):
         answers += await asyncio.gather(
-            *map(answer, questions[start_index : start_index + CONCURRENT_PARTITIONS_MAX])
+            *map(answer_item, request_items[start_index : start_index + CONCURRENT_PARTITIONS_MAX])
         )
     return answers
 

@@ -7,7 +7,7 @@ So a batch waits for others while the partition is busy anyway:
 |---|---|
 | none | at once |
 | fewer than `BUSY_BATCHES` | in the next iteration of the event loop |
-| more | when fewer are left |
+| `BUSY_BATCHES` or more | when fewer are left |
 
 No timer is involved. Each batch remains an entry of its own, so readers see no difference. A batch
 never waits if its idempotent producer has uncommitted ones, because that would shrink its window.
@@ -34,7 +34,10 @@ from streamlog.model.batch import HAS_PRODUCER, BatchDraft
 from streamlog.model.errors import StreamlogError
 
 BUSY_BATCHES: Final = 2
-"""With this many uncommitted batches, small ones wait. Two producers never wait for each other."""
+"""The number of uncommitted batches at which a partition holds back small batches to combine them.
+
+With this value, two producers never wait for each other.
+"""
 WAITING_BYTES_MAX: Final = 64 << 10
 """The most bytes of batches that wait to be proposed together. A larger proposal would save little."""
 
@@ -49,7 +52,10 @@ class PartitionAppendResult:
 
     ready: Future[None] | None
     base_offset: int = 0
-    """The offset of the first record. A batch that waits gets it when it is proposed."""
+    """The offset of the batch's first record.
+
+    If the batch is held back to share a Raft proposal, this is set only when it is proposed.
+    """
     append_time_ms: int = -1
     duplicate: bool = False
     error: StreamlogError | None = None
@@ -79,7 +85,7 @@ class Proposer:
         self._group = group
         self._next_proposal: _NextProposal | None = None
         self._uncommitted_count = 0
-        """The number of uncommitted batches. `_uncommitted_by_producer` has it for each idempotent producer."""
+        """The number of batches that were proposed to Raft and are not committed yet, of all producers."""
         self._uncommitted_by_producer: dict[int, int] = {}
 
     def uncommitted_batches(self, producer_id: int) -> int:
@@ -97,14 +103,14 @@ class Proposer:
         has_producer = draft.format_and_flags & HAS_PRODUCER
         next_proposal = self._next_proposal
         is_pipelined = has_producer and draft.producer_id in self._uncommitted_by_producer
-        is_alone = not may_wait or is_pipelined or size_bytes > WAITING_BYTES_MAX
+        must_propose_alone = not may_wait or is_pipelined or size_bytes > WAITING_BYTES_MAX
         if next_proposal is not None and (
-            is_alone or next_proposal.size_bytes + size_bytes > WAITING_BYTES_MAX
+            must_propose_alone or next_proposal.size_bytes + size_bytes > WAITING_BYTES_MAX
         ):
             self.flush()
             next_proposal = None
         if next_proposal is None:
-            if is_alone or not self._uncommitted_count:
+            if must_propose_alone or not self._uncommitted_count:
                 proposal = self._propose((draft,), (draft.producer_id,) if has_producer else ())
                 return PartitionAppendResult(
                     proposal.committed, self._group.creation.offset_at(proposal.base)
@@ -113,13 +119,13 @@ class Proposer:
             next_proposal = self._next_proposal = _NextProposal(loop.create_future())
             if self._uncommitted_count < BUSY_BATCHES:
                 loop.call_soon(self._flush_if_due)
-        append = PartitionAppendResult(next_proposal.ready)
+        append_result = PartitionAppendResult(next_proposal.ready)
         next_proposal.drafts.append(draft)
-        next_proposal.appends.append(append)
+        next_proposal.appends.append(append_result)
         next_proposal.size_bytes += size_bytes
         if has_producer:
             next_proposal.producers[draft.producer_id] = None
-        return append
+        return append_result
 
     def flush_producer(self, producer_id: int) -> None:
         """Propose the collected batches now, if one of them is from this producer.
@@ -143,8 +149,8 @@ class Proposer:
             next_proposal.ready.set_exception(refusal)
             return
         offset: int = self._group.creation.offset_at(proposal.base)
-        for append, draft in zip(next_proposal.appends, next_proposal.drafts, strict=True):
-            append.base_offset = offset
+        for append_result, draft in zip(next_proposal.appends, next_proposal.drafts, strict=True):
+            append_result.base_offset = offset
             offset += draft.last_offset_delta + 1
 
     def _flush_if_due(self) -> None:

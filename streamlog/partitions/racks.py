@@ -1,8 +1,8 @@
 """Redirects a reader that names a rack to a follower in that rack (KIP-392, ADR 34).
 
-A follower that cannot serve a reader sends it back to the leader. The leader need not know why: it
-serves a reader that returns soon for a while itself. That also covers a follower that only the
-reader cannot reach.
+A follower that cannot serve a reader sends it back to the leader. If it returns soon after its
+redirect, the leader serves it for a while and does not need to know why it returned. That also
+covers a follower that only the reader cannot reach.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from streamlog.partitions.partition import LocalPartition
 from streamlog.partitions.watermarks import LAG_S_MAX, ServingFollower, WatermarkStream
 
 QUICK_RETURN_S: Final = 120.0
-"""A reader that returns within this time is kept at the leader for a while.
+"""How soon after its redirect to a follower a consumer must return for the leader to keep it.
 
-It is longer than clients wait for a silent node, and shorter than Kafka's clients stay at a
-follower.
+The leader then serves that consumer itself for a while. The time is longer than clients wait for a
+silent node, and shorter than Kafka's clients stay at a follower.
 """
 FIRST_KEEP_AT_LEADER_S: Final = 1.0
 KEEP_AT_LEADER_S: Final = 30.0
@@ -42,7 +42,10 @@ class _RedirectState:
     keep_s: float = FIRST_KEEP_AT_LEADER_S
     kept_until_s: float = -inf
     in_sync_end: int = 0
-    """A recent commit offset that a follower must have. Under load, it may never have the newest."""
+    """A recent high watermark that a follower must have reached before readers are redirected to it.
+
+    The current high watermark is not used, because under load a follower may never have it.
+    """
     in_sync_s: float = -inf
 
 
@@ -81,18 +84,21 @@ class RackRouter:
         offset: int,
         rack: str,
         listener: str,
-        reader: ReaderRedirects,
+        reader_redirects: ReaderRedirects,
     ) -> Node | None:
         """Return the node in the consumer's rack that should serve it, or None if this leader should."""
         now_s = asyncio.get_running_loop().time()
-        route = reader.routes.get(partition)
-        if route is None or now_s - (route.redirected_s or now_s) >= QUICK_RETURN_S:
-            route = reader.routes[partition] = _RedirectState()
-        elif route.redirected_s is not None:
-            route = reader.routes[partition] = _RedirectState(
-                None, KEEP_AT_LEADER_S, now_s + route.keep_s
+        redirect_state = reader_redirects.routes.get(partition)
+        if (
+            redirect_state is None
+            or now_s - (redirect_state.redirected_s or now_s) >= QUICK_RETURN_S
+        ):
+            redirect_state = reader_redirects.routes[partition] = _RedirectState()
+        elif redirect_state.redirected_s is not None:
+            redirect_state = reader_redirects.routes[partition] = _RedirectState(
+                None, KEEP_AT_LEADER_S, now_s + redirect_state.keep_s
             )
-        if now_s < route.kept_until_s or not partition.group.is_established_leader:
+        if now_s < redirect_state.kept_until_s or not partition.group.is_established_leader:
             return None
         rack_replicas = self._replicas_in_rack(rack, partition)
         if (
@@ -101,20 +107,22 @@ class RackRouter:
             or offset > partition.readable_end
         ):
             return None
-        progress = partition.group.replica_progress()
+        match_positions_by_replica = partition.group.replica_progress()
         live_node_ids = self._host.live_nodes()
         for replica, node in rack_replicas:
             if (
                 node.node_id in live_node_ids
                 and (listener == CLIENTS_LISTENER or listener in dict(node.listeners))
-                and partition.creation.offset_at(progress.get(replica.replica_id, Position(0)))
-                >= (route.in_sync_end or partition.readable_end)
+                and partition.creation.offset_at(
+                    match_positions_by_replica.get(replica.replica_id, Position(0))
+                )
+                >= (redirect_state.in_sync_end or partition.readable_end)
             ):
-                route.redirected_s = now_s
+                redirect_state.redirected_s = now_s
                 return node
-        if now_s - route.in_sync_s >= LAG_S_MAX:
-            route.in_sync_end = partition.readable_end
-            route.in_sync_s = now_s
+        if now_s - redirect_state.in_sync_s >= LAG_S_MAX:
+            redirect_state.in_sync_end = partition.readable_end
+            redirect_state.in_sync_s = now_s
         return None
 
     def watch_leader_position(

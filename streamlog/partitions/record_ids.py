@@ -40,7 +40,10 @@ NODE_IDS_MAX: Final = 1_000_000
 READ_BYTES: Final = 256 << 10
 READS_AT_ONCE: Final = 2
 EXPIRY_INTERVAL_MS: Final = 1_000
-"""The interval between expiry rounds. Ids are kept this much longer, in case a clock steps back."""
+"""How often record ids that have left the deduplication window are removed from memory.
+
+Ids are also kept this much longer than the window, in case a clock steps back.
+"""
 
 
 class StoredRecordIds(NamedTuple):
@@ -50,7 +53,10 @@ class StoredRecordIds(NamedTuple):
     base_offset: int
     append_time_ms: int
     holder: str
-    """The user, or the `quota_owner_for_topic`, whose share of the memory these ids count against."""
+    """The user who is charged for the memory of these record ids.
+
+    If the user is unknown, it is the topic's stand-in name from `quota_owner_for_topic`.
+    """
 
 
 @dataclass(slots=True)
@@ -68,7 +74,7 @@ class RecordIdIndex:
     """The offset and append time of each record id."""
     batches: deque[StoredRecordIds] = field(default_factory=deque)
     shares: SharedLimit = field(default_factory=lambda: SharedLimit(PARTITION_IDS_MAX))
-    """Counts the ids in `batches`."""
+    """Counts the record ids in `batches` per user, against the partition's limit on record ids."""
 
 
 def quota_owner_for_topic(topic_id: int) -> str:
@@ -118,22 +124,26 @@ class RecordIdIndexes:
         return index
 
     def capacity_error(
-        self, index: RecordIdIndex, count: int, holder: str
+        self, index: RecordIdIndex, id_count: int, holder: str
     ) -> StreamlogError | None:
-        """Return an OVERLOADED error if `count` more record ids do not fit in memory, or else None.
+        """Return an OVERLOADED error if `id_count` more record ids do not fit in memory, or else None.
 
         `holder` is the user or topic whose share of the memory the ids would use.
         """
-        for shares in (index.shares, self._memory_shares):
-            if not shares.may_take(holder, count):
-                return self._no_room_error(index, count, shares.describe_user_share(holder))
+        for shared_limit in (index.shares, self._memory_shares):
+            if not shared_limit.may_take(holder, id_count):
+                return self._no_room_error(
+                    index, id_count, shared_limit.describe_user_share(holder)
+                )
         return None
 
-    def _no_room_error(self, index: RecordIdIndex, count: int, share: str = "") -> StreamlogError:
+    def _no_room_error(
+        self, index: RecordIdIndex, id_count: int, user_share_note: str = ""
+    ) -> StreamlogError:
         return StreamlogError(
             Reason.OVERLOADED,
-            f"no room for {count} more record ids: the partition has {index.shares.used} of"
-            f" {PARTITION_IDS_MAX}, its leader {self._memory_shares.used} of {NODE_IDS_MAX}{share};"
+            f"no room for {id_count} more record ids: the partition has {index.shares.used} of"
+            f" {PARTITION_IDS_MAX}, its leader {self._memory_shares.used} of {NODE_IDS_MAX}{user_share_note};"
             " wait, or shorten deduplication.window.ms",
             retry_after_ms=EXPIRY_INTERVAL_MS,
         )
@@ -160,14 +170,14 @@ class RecordIdIndexes:
                 index.refusal = to_streamlog_error(error)
             await asyncio.sleep(EXPIRY_INTERVAL_MS / 1_000)
         finally:
-            for holder, count in index.shares.holdings().items():
-                self._memory_shares.release(holder, count)
+            for holder, id_count in index.shares.holdings().items():
+                self._memory_shares.release(holder, id_count)
             if self._indexes.get(partition) is index:
                 del self._indexes[partition]
 
     def _is_index_current(self, partition: LocalPartition, index: RecordIdIndex) -> bool:
-        leads = partition.is_leader and partition.group.term == index.term
-        return leads and self._indexes.get(partition) is index
+        is_leader_in_same_term = partition.is_leader and partition.group.term == index.term
+        return is_leader_in_same_term and self._indexes.get(partition) is index
 
     async def _load_index(self, partition: LocalPartition, index: RecordIdIndex) -> None:
         end = partition.log.end.end
@@ -203,17 +213,19 @@ class RecordIdIndexes:
                 self.add(index, batch)
         index.refusal = None
 
-    def _has_room_to_load(self, index: RecordIdIndex, count: int, holder: str) -> bool:
+    def _has_room_to_load(self, index: RecordIdIndex, id_count: int, holder: str) -> bool:
         # The former leader may have given the partition's reserve to several users.
-        within_partition = index.shares.used + count <= limit_with_reserve(PARTITION_IDS_MAX)
-        return within_partition and self._memory_shares.may_take(holder, count)
+        is_within_partition_limit = index.shares.used + id_count <= limit_with_reserve(
+            PARTITION_IDS_MAX
+        )
+        return is_within_partition_limit and self._memory_shares.may_take(holder, id_count)
 
     async def _wait_and_expire_ids(self, partition: LocalPartition, index: RecordIdIndex) -> None:
         await asyncio.sleep(EXPIRY_INTERVAL_MS / 1_000)
         topic = self._view.topic_by_id(partition.topic_id)
         window_ms = topic.config.deduplication_window_ms if topic else 0
         index.since_ms = max(index.since_ms, self._clock.wall_ms() - window_ms - EXPIRY_INTERVAL_MS)
-        forgotten = 0
+        expired_since_yield_count = 0
         while index.batches and index.batches[0].append_time_ms <= index.since_ms:
             ids, base_offset, _, holder = index.batches.popleft()
             for offset, record_id in enumerate(ids, base_offset):
@@ -221,8 +233,10 @@ class RecordIdIndexes:
                     del index.positions[record_id]
             index.shares.release(holder, len(ids))
             self._memory_shares.release(holder, len(ids))
-            if (forgotten := forgotten + len(ids)) >= IDS_PER_BATCH_MAX:
-                forgotten = 0
+            if (
+                expired_since_yield_count := expired_since_yield_count + len(ids)
+            ) >= IDS_PER_BATCH_MAX:
+                expired_since_yield_count = 0
                 await asyncio.sleep(0)
         if not index.batches:
             index.positions.clear()  # A dict does not shrink by itself.
@@ -244,24 +258,29 @@ def _read_stored_ids(
     empty, the returned offset is `end`.
     """
     batches = []
-    count = 0
+    id_count = 0
     decompressor = new_decompressor()
-    for position, header in iterate_frames(frames):
+    for byte_position, header in iterate_frames(frames):
         end = Offset(header.end_offset)
         if header.has_append_time and header.version == FORMAT_VERSION:
-            payload = header.payload(frames, position)
+            payload = header.payload(frames, byte_position)
             size_bytes = header.uncompressed_bytes
             record_set = decode_payload(payload, header.codec, size_bytes, decompressor)
             ids = valid_record_ids(record_set)
-            deltas = offset_deltas(header, record_set.records)
-            start = 0
-            while start < len(ids):
-                stop = end_of_consecutive_run(deltas, start)
-                base = header.base_offset + deltas[start]
+            record_offset_deltas = offset_deltas(header, record_set.records)
+            run_start_index = 0
+            while run_start_index < len(ids):
+                run_end_index = end_of_consecutive_run(record_offset_deltas, run_start_index)
+                run_base_offset = header.base_offset + record_offset_deltas[run_start_index]
                 batches.append(
-                    StoredRecordIds(ids[start:stop], base, header.max_timestamp_ms, holder)
+                    StoredRecordIds(
+                        ids[run_start_index:run_end_index],
+                        run_base_offset,
+                        header.max_timestamp_ms,
+                        holder,
+                    )
                 )
-                start = stop
-            if (count := count + len(ids)) >= IDS_PER_BATCH_MAX:
+                run_start_index = run_end_index
+            if (id_count := id_count + len(ids)) >= IDS_PER_BATCH_MAX:
                 break
     return batches, end

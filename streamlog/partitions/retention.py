@@ -53,7 +53,10 @@ Holds = Mapping[tuple[int, int], int]
 """The lowest offset to keep, by topic id and partition."""
 
 _GetHolds = Callable[[Topic], Awaitable[Holds | None]]
-"""Returns the holds, or None if nothing may be removed under these settings of the topic now."""
+"""An async function that returns the lowest offset that queues still need in each partition.
+
+It takes a topic, and returns None if nothing may be removed now under that topic's settings.
+"""
 _KEEP_ALL: Final = RetentionPolicy(UNLIMITED, UNLIMITED)
 
 _LOG = logging.getLogger(__name__)
@@ -63,15 +66,19 @@ class CleaningObstacle(StrEnum):
     """The reason why a partition's leader is postponing compaction or other cleaning."""
 
     QUEUE = "queue"
-    """A queue holds back the records that are due."""
+    """A native queue still needs the records that are due for compaction."""
     COORDINATOR = "coordinator"
-    """A coordinator of queues does not answer, so its holds are unknown."""
+    """A queue coordinator does not answer, so it is unknown which offsets its queues still need."""
     METADATA = "metadata"
     """The node's metadata may be stale, and with it the topic's settings."""
     CLOCK = "clock"
-    """The time is uncertain."""
+    """The nodes do not agree on the current time, so the cluster clock cannot be trusted."""
     TIER = "tier"
-    """Records are in the object store. Their keys would come back if a tombstone were removed."""
+    """A compacted partition has records in the object store.
+
+    Compaction could remove a tombstone, and an older record of that key in the object store would then
+    reappear.
+    """
 
 
 class CleaningPostponement(NamedTuple):
@@ -99,30 +106,34 @@ class RetentionEnforcer:
         self._partitions = partitions
         self._clock = clock
         self.removed_offsets = 0
-        """The total by which this node has advanced log start offsets as a leader."""
+        """The number of offsets that retention has deleted in partitions while this node led them."""
         self.gather_holds: Callable[[], Awaitable[Holds | None]] = _no_held_offsets
-        """Returns the holds of all queues, or None if they are not known."""
+        """Returns the lowest offset that queues still need in each partition, or None if that is unknown."""
         self.postponed: dict[GroupId, CleaningPostponement] = {}
-        """The partitions led here whose cleaning the last round could not order."""
+        """The partitions led by this node whose cleaning was postponed in the last round of retention."""
         self._postponed_this_round: dict[GroupId, CleaningPostponement] = {}
 
     async def apply_to_all_replicas(self) -> None:
         """Apply retention to each replica once, in sequence."""
         # The queues are asked once in a round, and only if there is something to delete.
-        answers: list[Holds | None] = []
+        cached_held_offsets: list[Holds | None] = []
 
         async def holds(topic: Topic) -> Holds | None:
-            if not answers:
+            if not cached_held_offsets:
                 if self._cluster.has_current_metadata:
-                    answers.append(await self.gather_holds())
+                    cached_held_offsets.append(await self.gather_holds())
                 else:
-                    answers.append(None)
+                    cached_held_offsets.append(None)
                     _LOG.warning("retention_waits_for_metadata")
-            now = self._view.topic_by_id(topic.topic_id)
-            return answers[0] if now is not None and now.config == topic.config else None
+            current_topic = self._view.topic_by_id(topic.topic_id)
+            return (
+                cached_held_offsets[0]
+                if current_topic is not None and current_topic.config == topic.config
+                else None
+            )
 
-        for count, group in enumerate(list(self._host.groups.values())):
-            if count % GROUPS_AT_ONCE == 0:
+        for visited_count, group in enumerate(list(self._host.groups.values())):
+            if visited_count % GROUPS_AT_ONCE == 0:
                 await asyncio.sleep(0)
             if group.creation.freed_by_snapshots:
                 continue
@@ -145,28 +156,35 @@ class RetentionEnforcer:
         config = topic.config
         deletion_time_ms = self._clock.deletion_time_ms()
         now_ms = self._clock.wall_ms() if deletion_time_ms is None else deletion_time_ms
-        age_ms = UNLIMITED if deletion_time_ms is None else config.effective_retention_ms
-        if age_ms != UNLIMITED:  # The next leader reads the ids from the log.
-            age_ms = max(age_ms, config.deduplication_window_ms)
-        policy = RetentionPolicy(age_ms, config.effective_retention_bytes)
+        retention_ms = UNLIMITED if deletion_time_ms is None else config.effective_retention_ms
+        if retention_ms != UNLIMITED:  # The next leader reads the ids from the log.
+            retention_ms = max(retention_ms, config.deduplication_window_ms)
+        policy = RetentionPolicy(retention_ms, config.effective_retention_bytes)
         extents = await log.records.extents_for_retention(policy, now_ms)
         if not extents or not group.is_established_leader or config.restore_in_progress:
             return
         extents = [*self._tiering.extents_for_retention(group, now_ms), *extents]
-        start = min(Position(first_retained_offset(extents, 0, policy, now_ms)), group.commit_end)
-        if start > max(group.start, log.start.end) or (
-            group.creation.offset_at(start) > start_offset(group)
+        new_start_position = min(
+            Position(first_retained_offset(extents, 0, policy, now_ms)), group.commit_end
+        )
+        if new_start_position > max(group.start, log.start.end) or (
+            group.creation.offset_at(new_start_position) > start_offset(group)
         ):
-            await self._delete_records_below(start, group, topic, get_held_offsets)
+            await self._delete_records_below(new_start_position, group, topic, get_held_offsets)
         if deletion_time_ms is not None and (config.is_compacted or config.merge_batches):
             await self._issue_cleaning_order_if_due(group, topic, get_held_offsets, now_ms)
         elif config.is_compacted or config.merge_batches:
             self._postpone_cleaning(group, CleaningObstacle.CLOCK)
-        table = log.records.transactions
-        if table is not None and table.aborted_count >= transactions.ABORTED_TO_CLEAN:
-            orders = self._partitions.find_leader_in_topic(topic, group.creation.partition).orders
-            await orders.issue_order(
-                partial(order_to_remove_aborted, table.abort_marker_positions())
+        transaction_table = log.records.transactions
+        if (
+            transaction_table is not None
+            and transaction_table.aborted_count >= transactions.ABORTED_TO_CLEAN
+        ):
+            order_issuer = self._partitions.find_leader_in_topic(
+                topic, group.creation.partition
+            ).orders
+            await order_issuer.issue_order(
+                partial(order_to_remove_aborted, transaction_table.abort_marker_positions())
             )
 
     def _postpone_cleaning(self, group: ReplicatedGroup, cause: CleaningObstacle) -> None:
@@ -222,18 +240,19 @@ class RetentionEnforcer:
             if group.term != term or records.last_cleaning_order is not last_order:
                 return None
             end = cleanable_end(base_order, extents, creation, config, now_ms, first_held_offset)
-            tombstone = records.history.first_tombstone
+            first_tombstone_offset = records.history.first_tombstone
             data_end = records.segments.state.data_end
             return next_cleaning_order(
-                base_order, end, tombstone, data_end, creation, config, now_ms
+                base_order, end, first_tombstone_offset, data_end, creation, config, now_ms
             )
 
         if plan(await records.extents_for_retention(_KEEP_ALL, now_ms), None, last_order) is None:
             return
         if (held_offsets := await get_held_offsets(topic)) is None:
-            is_current = self._cluster.has_current_metadata
+            has_current_metadata = self._cluster.has_current_metadata
             self._postpone_cleaning(
-                group, CleaningObstacle.COORDINATOR if is_current else CleaningObstacle.METADATA
+                group,
+                CleaningObstacle.COORDINATOR if has_current_metadata else CleaningObstacle.METADATA,
             )
             return
         first_held_offset = (
@@ -241,11 +260,15 @@ class RetentionEnforcer:
         )
         # Look again, because an order frees the most if it follows the last entry that it covers.
         extents = await records.extents_for_retention(_KEEP_ALL, now_ms)
-        due_end = partial(cleanable_end, last_order, extents, creation, config, now_ms)
-        if first_held_offset is not None and due_end() and not due_end(first_held_offset):
+        find_cleanable_end = partial(cleanable_end, last_order, extents, creation, config, now_ms)
+        if (
+            first_held_offset is not None
+            and find_cleanable_end()
+            and not find_cleanable_end(first_held_offset)
+        ):
             self._postpone_cleaning(group, CleaningObstacle.QUEUE)
-        orders = self._partitions.find_leader_in_topic(topic, creation.partition).orders
-        await orders.issue_order(partial(plan, extents, first_held_offset))
+        order_issuer = self._partitions.find_leader_in_topic(topic, creation.partition).orders
+        await order_issuer.issue_order(partial(plan, extents, first_held_offset))
 
 
 async def _no_held_offsets() -> Holds:

@@ -10,9 +10,10 @@ from streamlog.model.settings.topic import UNLIMITED, TopicConfig
 from streamlog.storage.segments.segment_log import SegmentLog
 
 AHEAD_MS_MAX: Final = 24 * 3_600_000
-"""A log's last timestamp is ignored if it is further ahead than this.
+"""How far in the future a log's last timestamp may be and still raise the next append time.
 
-Otherwise one wrong date could freeze the partition's append time for years.
+A timestamp that is further ahead is ignored. Otherwise one wrong date could freeze the partition's
+append time for years.
 """
 
 
@@ -29,9 +30,10 @@ class AppendClock:
         self._last_ms = 0
 
     def time_ms(self, log: SegmentLog, term: int, now_ms: int) -> int:
-        """Return the append time for the next batch: `now_ms`, or the last one if that is a bit later.
+        """Return the append time for the next batch, which is the later of `now_ms` and the last one.
 
-        In a new `term`, the last append time is first looked up in the log.
+        The last append time is ignored if it is more than AHEAD_MS_MAX ahead. In a new `term`, it is
+        first looked up in the log.
         """
         if term != self._term:
             # The producers' last batches are known even if their records have been deleted.
@@ -57,17 +59,17 @@ def check_timestamps(draft: BatchDraft, config: TopicConfig, now_ms: int) -> Non
     in its batch.
     """
     ahead_ms = draft.max_timestamp_ms - now_ms
-    before_ms = config.message_timestamp_before_max_ms
-    after_ms = config.message_timestamp_after_max_ms
-    if before_ms != UNLIMITED and -ahead_ms > before_ms:
-        limit = f"at most {before_ms} ms before now (message.timestamp.before.max.ms)"
-    elif after_ms != UNLIMITED and ahead_ms > after_ms:
-        limit = f"at most {after_ms} ms after now (message.timestamp.after.max.ms)"
+    max_age_ms = config.message_timestamp_before_max_ms
+    max_ahead_ms = config.message_timestamp_after_max_ms
+    if max_age_ms != UNLIMITED and -ahead_ms > max_age_ms:
+        limit_description = f"at most {max_age_ms} ms before now (message.timestamp.before.max.ms)"
+    elif max_ahead_ms != UNLIMITED and ahead_ms > max_ahead_ms:
+        limit_description = f"at most {max_ahead_ms} ms after now (message.timestamp.after.max.ms)"
     else:
         return
     raise StreamlogError(
         Reason.INVALID_TIMESTAMP,
         f"the newest timestamp of the batch is {draft.max_timestamp_ms}, now is {now_ms}; it may be"
-        f" {limit}",
+        f" {limit_description}",
         {"timestamp_ms": str(draft.max_timestamp_ms)},
     )

@@ -31,11 +31,11 @@ def transaction_status(group: ReplicatedGroup, wall_ms: int) -> TransactionStatu
     Return None if the replica has no usable log, or has never had a transaction.
     """
     log = cast("GroupLog", group.log)
-    if log.needs_install or (table := log.records.transactions) is None:
+    if log.needs_install or (transaction_table := log.records.transactions) is None:
         return None
-    oldest_transaction = table.oldest
+    oldest_transaction = transaction_table.oldest
     return TransactionStatus(
-        open_count=len(table.open),
+        open_count=len(transaction_table.open),
         oldest_id=oldest_transaction.transactional_id if oldest_transaction else "",
         oldest_offset=group.creation.offset_at(oldest_transaction.position)
         if oldest_transaction
@@ -43,6 +43,6 @@ def transaction_status(group: ReplicatedGroup, wall_ms: int) -> TransactionStatu
         oldest_open_ms=max(1, wall_ms - oldest_transaction.began_at_ms)
         if oldest_transaction
         else 0,
-        aborted_count=table.aborted_count,
+        aborted_count=transaction_table.aborted_count,
         aborted_limit=transactions.ABORTED_MAX,
     )

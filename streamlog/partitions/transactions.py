@@ -33,13 +33,19 @@ from streamlog.storage.segments.transactions import (
 from streamlog.v1.batch_pb2 import TransactionBegin, TransactionMarker
 
 OPEN_TRANSACTIONS_MAX: Final = 1_000
-"""The transactions that may be open in one partition. The producer table has room for them all."""
+"""The most transactions that may be open in one partition.
+
+The partition's table of idempotent producers has room for the producers of all of them.
+"""
 ABORTED_TO_CLEAN: Final = 10_000
 """With this many aborted transactions in its Raft log, a partition has their records removed."""
 ABORTED_MAX: Final = 50_000
 """With this many aborted transactions, no new one begins until the cleaner has caught up."""
 REMEMBERED_MARKERS_MAX: Final = 64
-"""A leader remembers the latest marker of this many producers, only to speed up coordinator queries."""
+"""The most producers for which a partition's leader remembers the last transaction that it ended.
+
+This only speeds up the queries to transaction coordinators.
+"""
 
 
 class _TransactionPartition(Protocol):
@@ -67,7 +73,7 @@ class CoordinatorQueries:
         self._group = group
         self._open_queries: dict[int, list[object]] = {}
         self._latest_markers: dict[int, tuple[int, int]] = {}
-        """For each producer, the term and the serial of its latest marker, if this leader wrote it."""
+        """The Raft term and serial number of the last transaction that this leader ended, by producer id."""
 
     async def ask(self, producer_id: int, question: Callable[[], Awaitable[int]]) -> int:
         """Ask a coordinator through `question`, and return the running transaction's serial number.
@@ -78,7 +84,7 @@ class CoordinatorQueries:
         group = self._group
         term = self._group.term
         with self._track_query(producer_id) as is_valid:
-            serial = await question()
+            transaction_serial = await question()
             if group.term != term:
                 raise NotLeader(group.creation.group_id, group.term, group.leader)
             if not is_valid():
@@ -88,16 +94,16 @@ class CoordinatorQueries:
                     f"a transaction of producer {producer_id} has just ended; try again",
                     retry_after_ms=10,
                 )
-            return serial
+            return transaction_serial
 
     def invalidate_queries(self, producer_id: int) -> None:
         """Make the pending queries about a producer fail, because one of its transactions has ended."""
         self._open_queries.pop(producer_id, None)
         self._latest_markers.pop(producer_id, None)
 
-    def record_marker(self, producer_id: int, serial: int) -> None:
+    def record_marker(self, producer_id: int, transaction_serial: int) -> None:
         """Remember the serial number of the producer's transaction that this leader has just ended."""
-        self._latest_markers[producer_id] = self._group.term, serial
+        self._latest_markers[producer_id] = self._group.term, transaction_serial
         if len(self._latest_markers) > REMEMBERED_MARKERS_MAX:
             del self._latest_markers[next(iter(self._latest_markers))]
 
@@ -108,18 +114,18 @@ class CoordinatorQueries:
         later one begins only after the recorded marker is stored. An earlier leader therefore cannot
         have received its marker, and this leader would have called `invalidate_queries`.
         """
-        term, serial = self._latest_markers.get(producer_id, (0, 0))
-        return serial if term == self._group.term else 0
+        term, transaction_serial = self._latest_markers.get(producer_id, (0, 0))
+        return transaction_serial if term == self._group.term else 0
 
     @contextmanager
     def _track_query(self, producer_id: int) -> Iterator[Callable[[], bool]]:
-        askers = self._open_queries.setdefault(producer_id, [])
-        askers.append(None)
+        pending_queries = self._open_queries.setdefault(producer_id, [])
+        pending_queries.append(None)
         try:
-            yield lambda: self._open_queries.get(producer_id) is askers
+            yield lambda: self._open_queries.get(producer_id) is pending_queries
         finally:
-            askers.pop()
-            if not askers and self._open_queries.get(producer_id) is askers:
+            pending_queries.pop()
+            if not pending_queries and self._open_queries.get(producer_id) is pending_queries:
                 del self._open_queries[producer_id]
 
 
@@ -206,9 +212,9 @@ class PartitionTransactions:
         """
 
         async def question() -> int:
-            serial = await ask_coordinator()
-            await self._abort_earlier_transaction(producer_id, serial)
-            return serial
+            transaction_serial = await ask_coordinator()
+            await self._abort_earlier_transaction(producer_id, transaction_serial)
+            return transaction_serial
 
         self._check_transaction_limits()
         serial = await self.coordinator_queries.ask(producer_id, question)
@@ -247,13 +253,13 @@ class PartitionTransactions:
         if self.table().open.get(transaction.producer_id) == transaction:
             await self.end(transaction.producer_id, transaction.serial, commit=commit)
 
-    async def _abort_earlier_transaction(self, producer_id: int, serial: int) -> None:
-        """Abort the producer's open transaction if it is older than the one with the number `serial`.
+    async def _abort_earlier_transaction(self, producer_id: int, transaction_serial: int) -> None:
+        """Abort the producer's open transaction if it is older than the one with the number `transaction_serial`.
 
         Such a transaction stays open if a forced recovery has lost its marker.
         """
         transaction = self.table().open.get(producer_id)
-        if transaction is not None and transaction.serial < serial:
+        if transaction is not None and transaction.serial < transaction_serial:
             await self._partition.last_offset()  # A deposed leader has merely missed the marker.
             if self.table().open.get(producer_id) == transaction:
                 self._write_marker(transaction, commit=False)
@@ -267,21 +273,23 @@ class PartitionTransactions:
             )
         )
 
-    def _propose(self, body: TransactionBegin | TransactionMarker) -> None:
+    def _propose(self, control_entry: TransactionBegin | TransactionMarker) -> None:
         partition = self._partition
         partition.proposer.flush()  # A batch that waits there must not end up behind its marker.
         clock = partition.log.segment_log.directory.resources.clock
-        draft = transaction_draft(partition.group.creation, body, clock.wall_ms())
+        draft = transaction_draft(partition.group.creation, control_entry, clock.wall_ms())
         # Sent alone, a begin entry would make the batch behind it wait for a second fsync.
-        proposal = partition.group.propose_control(draft, gather=isinstance(body, TransactionBegin))
+        proposal = partition.group.propose_control(
+            draft, gather=isinstance(control_entry, TransactionBegin)
+        )
         proposal.committed.add_done_callback(_ignore_result)
 
     def _check_transaction_limits(self) -> None:
-        table = self.table()
+        transaction_table = self.table()
         partition_number = self._partition.number
-        if len(table.open) >= OPEN_TRANSACTIONS_MAX:
+        if len(transaction_table.open) >= OPEN_TRANSACTIONS_MAX:
             error_message = f"partition {partition_number} has {OPEN_TRANSACTIONS_MAX} open transactions, which is the limit"
-        elif table.aborted_count >= ABORTED_MAX:
+        elif transaction_table.aborted_count >= ABORTED_MAX:
             error_message = (
                 f"partition {partition_number} must first remove {ABORTED_MAX} aborted transactions"
             )

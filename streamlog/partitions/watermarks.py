@@ -1,15 +1,15 @@
-"""Lets a follower that serves readers poll its leader's position, on one stream per leader node.
+"""Lets a follower that serves consumers poll its leader's start offset and high watermark.
 
-Replication does not show a follower that it is behind, because heartbeats can continue while
-entries do not arrive. A response lists only the partitions that changed since the previous one, so
-idle partitions cost nothing.
+There is one stream per leader node. Replication does not show a follower that it is behind, because
+heartbeats can continue while entries do not arrive. A response lists only the partitions that
+changed since the previous one, so idle partitions cost nothing.
 
 Invariants:
 - A follower serves only while its log ends in the term in which the leader answered. Its log is
   then a prefix of the leader's, even after a forced recovery.
 - A follower that has missed a cleaning order does not serve the range that the order requires to be
   compacted. It could have values there whose tombstones the other replicas have removed.
-- Positions that were learned on a stream are discarded when the stream ends.
+- Offsets that were learned on a stream are discarded when the stream ends.
 """
 
 from __future__ import annotations
@@ -29,11 +29,17 @@ from streamlog.partitions.partitions import LocalPartitions
 
 SERVICE: Final = "streamlog.cluster.v1.WatermarkService"
 INTERVAL_S: Final = 0.5
-"""The interval between polls while no reader is waiting for one."""
+"""How often a follower polls its leader's high watermark, unless a reader requests a poll sooner."""
 LAG_S_MAX: Final = 2.0
-"""The time limit for a response, and for the follower to reach the position that it reported."""
+"""How long a follower that serves consumers may take to reach its leader's reported high watermark.
+
+It is also the timeout for the leader's response to a poll.
+"""
 LINGER_S: Final = 300.0
-"""How long a stream outlives its readers. Kafka's readers come and go with each request."""
+"""How long a stream that polls high watermarks stays open after its followers' last reader has left.
+
+It stays open because Kafka's readers come and go with each request.
+"""
 
 
 async def serve_watermarks(partitions: LocalPartitions, stream: ServerStream) -> None:
@@ -138,7 +144,7 @@ class WatermarkStream:
         self._followers_behind: dict[ServingFollower, None] = {}
         self._request = pb.WatermarksRequest()
         self._next_response: asyncio.Future[None] = self._loop.create_future()
-        """Completes when the next request, which is not sent yet, has been answered."""
+        """Completes when the leader has answered the next poll for high watermarks, which is not sent yet."""
         self._poll_requested = asyncio.Event()
         self._last_used_s = self._loop.time()
         self.is_closed = False

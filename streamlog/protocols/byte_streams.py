@@ -1,7 +1,7 @@
-"""Gives a protocol a byte stream on any network.
+"""Lets protocols that run on TCP read and write a continuous byte stream, also in the simulator.
 
-A TCP listener provides one itself. The simulator's network carries messages, and each of them is
-treated as an arbitrary piece of the stream.
+A TCP listener provides a `ByteStream` itself. The simulator's network carries messages, and
+each of them is treated as an arbitrary piece of the stream.
 """
 
 from __future__ import annotations

@@ -20,9 +20,10 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.serving.turns import oldest_client_of_busiest_address
 
 CONNECTIONS_BEFORE_LOGIN_MAX: Final = 1_000
-"""The limit on connections that have not logged in.
+"""The most connections of one protocol that may be open on a node without having logged in.
 
-At the limit, a new connection replaces the oldest one of the address that has the most.
+At the limit, a new connection replaces the oldest such connection from the client address that has
+the most of them.
 """
 QUEUED_LOGINS_MAX: Final = 16_384
 """The most connections that may wait for the node to check their credentials.
@@ -31,7 +32,7 @@ They are in addition to CONNECTIONS_BEFORE_LOGIN_MAX. Their wait does not count 
 handshake.timeout.ms.
 """
 CHECKS_PER_TURN: Final = 500
-"""The most connections that a sweep checks before it lets other tasks run."""
+"""The most connections whose timeouts are checked before yielding to the event loop."""
 
 
 class TrackedConnection(Protocol):
@@ -71,10 +72,13 @@ class ConnectionTracker:
         self._clock = clock
         self._is_login_queued = is_queued
         self._login_wait_since_ms: dict[TrackedConnection, float] = {}
-        """All connections, with the time at which each was opened or was last seen queued."""
+        """All tracked connections, each with the monotonic time from which its login timeout counts.
+
+        That is when it was opened, or when it was last seen waiting for a check of its credentials.
+        """
         self._queued_logins: dict[TrackedConnection, None] = {}
         self._unauthenticated_connections: dict[TrackedConnection, str] = {}
-        """Connections and their addresses, oldest first. Some may have logged in since."""
+        """The client address of each connection that had not logged in when last checked, oldest first."""
         self._log_rate_limiter = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
         self._is_stopping = False
 
@@ -142,11 +146,11 @@ class ConnectionTracker:
 
     async def _check_all_timeouts(self) -> None:
         connections = list(self._login_wait_since_ms)
-        for start in range(0, len(connections), CHECKS_PER_TURN):
-            if start:
+        for start_index in range(0, len(connections), CHECKS_PER_TURN):
+            if start_index:
                 await asyncio.sleep(0)
             now_ms = self._clock.monotonic_ms()
-            for connection in connections[start : start + CHECKS_PER_TURN]:
+            for connection in connections[start_index : start_index + CHECKS_PER_TURN]:
                 if (
                     connection in self._unauthenticated_connections
                     or connection in self._queued_logins

@@ -1,8 +1,9 @@
-"""Decides how much a queue may do, by its owner's permissions and its owner's share of the node.
+"""Limits a queue to the permissions of its owner, and to that user's share of the node's resources.
 
-A queue works on its owner's behalf (docs/adr/0043-owners-of-background-work.md). It is *held*
-while the owner may not read one of its topics, or while the node has no room for its readers. A
-held queue reads and delivers nothing. It keeps its messages, and workers can still settle theirs.
+A queue works on its owner's behalf (docs/adr/0043-owners-of-background-work.md). It is suspended
+("held") while the owner may not read one of its topics, or while the node has no room for the tasks
+that read its partitions. A suspended queue reads and delivers nothing. It keeps its messages, and
+workers can still settle theirs.
 
 Invariant: the node's limits count exactly what the running queues have taken.
 """
@@ -19,9 +20,12 @@ from streamlog.model.shares import SharedLimit
 from streamlog.queues.core.dispatcher import QueueDispatcher
 
 OPEN_MESSAGES_MAX: Final = 2_000_000
-"""The limit for the open messages of all queues on a node. Each takes a few hundred bytes."""
+"""The most messages that all queues on a node may have read and not finished with.
+
+Each takes a few hundred bytes of memory.
+"""
 OPEN_MESSAGES_GUARANTEED: Final = 100
-"""A queue may have this many open messages even when its owner's share is used up."""
+"""How many unfinished messages a queue may keep in memory even if its owner's share is used up."""
 READERS_MAX: Final = 100_000
 """The limit for the readers of all queues on a node. A queue has one per partition and priority level."""
 
@@ -86,12 +90,14 @@ class QueueAllowance:
 
         Then set the queue's own limit to what that share still allows.
         """
-        shares = self._limits.open_messages
-        count = self._dispatcher.open_messages.count
-        shares.take(self._user, count - self._charged_message_count)
-        self._charged_message_count = count
+        shared_limit = self._limits.open_messages
+        open_message_count = self._dispatcher.open_messages.count
+        shared_limit.take(self._user, open_message_count - self._charged_message_count)
+        self._charged_message_count = open_message_count
         self._dispatcher.open_messages.set_limit(
-            max(OPEN_MESSAGES_GUARANTEED, count + shares.available_to(self._user))
+            max(
+                OPEN_MESSAGES_GUARANTEED, open_message_count + shared_limit.available_to(self._user)
+            )
         )
 
     def release(self) -> None:
@@ -106,7 +112,7 @@ def missing_topic_permission(
 ) -> str:
     """Return why the queue's owner may not perform an operation on all its topics, or "" if it may."""
     reasons = (
-        why_owner_denied(view, queue.owner, operation, ResourceType.TOPIC, name)
-        for name in queue.topics
+        why_owner_denied(view, queue.owner, operation, ResourceType.TOPIC, topic_name)
+        for topic_name in queue.topics
     )
     return next(filter(None, reasons), "")

@@ -1,7 +1,8 @@
-"""Decides when a queue's decisions are committed, and wakes the tasks that wait for a commit.
+"""Decides when a queue's state changes are committed, and wakes the tasks that wait for a commit.
 
-A decision is committed at once if a caller waits for it. Other decisions wait up to LAZY_COMMIT_MS for
-the next such commit. One change is committed at a time.
+A change, such as a lease or an acknowledgement, is committed at once if a caller waits for it.
+Other changes wait up to LAZY_COMMIT_MS to join the next such commit. A queue has only one commit
+in progress at a time.
 """
 
 from __future__ import annotations
@@ -19,9 +20,9 @@ from streamlog.queues.core.dispatcher import QueueDispatcher
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 LAZY_COMMIT_MS: Final = 50
-"""The longest time for which a decision stays uncommitted if nobody waits for it."""
+"""The longest time for which a change to a queue's state stays uncommitted if nobody waits for it."""
 CURSOR_COMMIT_MS: Final = 1_000
-"""The interval between commits while only the cursors have moved."""
+"""The interval between a queue's commits while only its read positions in its topics have changed."""
 
 
 class QueueCommitter:
@@ -40,7 +41,7 @@ class QueueCommitter:
         self._commit_change = execute
         self._clock = clock
         self.committed_revision, self._committed_at_ms = dispatcher.head.revision, -inf
-        """The last revision that is known to be committed."""
+        """The last revision of the queue's state that is known to be committed. Each commit adds one."""
         self.has_ended = self._is_deleted = False
         self.task_failure: BaseException | None = None
         self._commit_deadline_ms = inf
@@ -75,9 +76,9 @@ class QueueCommitter:
         """Return whether a commit of the queue's changes is already planned for before this time."""
         return self._commit_deadline_ms < time_ms
 
-    def call_when_committed(self, revision: int, function: Callable[[], None]) -> None:
+    def call_when_committed(self, revision: int, callback: Callable[[], None]) -> None:
         """Call the function when this revision is committed, or when the queue ends."""
-        self._callbacks_by_revision.setdefault(revision, {})[function] = None
+        self._callbacks_by_revision.setdefault(revision, {})[callback] = None
 
     async def wait_for_commit(self, revision: int = 0) -> None:
         """Wait until a revision of the queue is committed. By default, commit all changes so far."""
@@ -131,17 +132,23 @@ class QueueCommitter:
         self._dispatcher.reservation.on_committed()
         self.committed_revision = change.head.revision
         self._committed_at_ms = now_ms
-        for function in self._callbacks_by_revision.pop(self.committed_revision, ()):
-            function()
+        for callback in self._callbacks_by_revision.pop(self.committed_revision, ()):
+            callback()
         return True
 
-    async def wait_for_next_round(self, latest_ms: float) -> None:
+    async def wait_for_next_round(self, deadline_ms: float) -> None:
         """Wait until the queue is woken or a commit is due, but at most until this time."""
         if self._is_woken:
             await asyncio.sleep(0)
             return
-        left_s = max(1, min(latest_ms, self._next_commit_ms()) - self._clock.monotonic_ms()) / 1_000
-        timer = None if left_s == inf else asyncio.get_running_loop().call_later(left_s, self.wake)
+        timeout_s = (
+            max(1, min(deadline_ms, self._next_commit_ms()) - self._clock.monotonic_ms()) / 1_000
+        )
+        timer = (
+            None
+            if timeout_s == inf
+            else asyncio.get_running_loop().call_later(timeout_s, self.wake)
+        )
         try:
             await self._wakeup.wait()
         finally:
@@ -156,7 +163,11 @@ class QueueCommitter:
                 callback()
 
     def _next_commit_ms(self) -> float:
-        cursors_ms = (
+        cursor_commit_deadline_ms = (
             self._committed_at_ms + CURSOR_COMMIT_MS if self._dispatcher.has_moved_cursors else inf
         )
-        return min(self._commit_deadline_ms, cursors_ms, self._dispatcher.reservation.lapses_at_ms)
+        return min(
+            self._commit_deadline_ms,
+            cursor_commit_deadline_ms,
+            self._dispatcher.reservation.lapses_at_ms,
+        )

@@ -1,9 +1,10 @@
-"""Serves one Consume stream at its queue's coordinator.
+"""Serves one Consume stream, on which a worker receives and settles a queue's messages.
 
-The reader applies settlements and credit as they arrive. The queue's rounds lease messages as far as
-the credit goes. The writer sends each delivery as soon as its leases allow, together with the results
-that are committed by then. Results get a response of their own only if they have waited for as long
-as the worker allows.
+The stream runs at the queue's coordinator. Its reading task applies the worker's settlements and
+credit (how many more messages it accepts) as they arrive. The queue's main loop leases messages up
+to that credit. The writing task sends each delivery as soon as its leases allow, together with the
+settlement results that are committed by then. Results get a response of their own only if they
+have waited for as long as the worker allows.
 
 Invariant: the result of a settlement is sent only after its commit. So is a lease, unless the
 queue's reservation covers it.
@@ -24,7 +25,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings import queue as limits
 from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import RowLease
-from streamlog.queues.core.state import EARLY_LEASE
+from streamlog.queues.core.state import PRECOMMIT_LEASE_NUMBER
 from streamlog.queues.deliveries import UNREADABLE_DELAY_MS
 from streamlog.queues.receivers import QueueReceiver
 from streamlog.queues.workers import QueueWorkers
@@ -33,11 +34,14 @@ from streamlog.serving.error_mapping import parse
 from streamlog.v1 import queue_service_pb2 as pb
 
 UNSENT_RESULTS_MAX: Final = 10_000
-"""The stream is not read while this many results wait to be sent."""
+"""The most settlement results that may wait to be sent before a Consume stream stops reading requests."""
 UNSENT_DELIVERIES_MAX: Final = 2
-"""The worker is not served while this many deliveries wait to be sent."""
+"""The most deliveries that may wait to be sent before a Consume stream is leased no more messages."""
 UNSENT_CREDIT_ENDS_MAX: Final = 100
-"""The stream is not read while this many responses that end its credit wait to be sent."""
+"""The most responses that may wait to be sent before a Consume stream stops reading requests.
+
+Only responses that tell the worker that its credit for messages has ended can pile up this far.
+"""
 
 
 @dataclass(slots=True)
@@ -48,11 +52,11 @@ class _PendingDelivery:
     """
 
     revision: int
-    """The revision that must be committed first."""
+    """The revision of the queue's state that must be committed before this delivery is sent, or 0."""
     leases: Sequence[RowLease] = ()
     lease_ms: int = 0
     lease_revision: int = 0
-    """The revision that contains the leases."""
+    """The revision of the queue's state whose commit stores these leases."""
     request_number: int = 0
     waited_ms: int = 0
     ends_credit: bool = False
@@ -93,11 +97,17 @@ class ConsumeStreamServer(QueueReceiver):
         self._writer_wakeup = Wakeup()
         self._reader_wakeup = Wakeup()
         self._credit_epoch = 0
-        """How often the stream's credit has ended."""
+        """A counter that grows each time the worker's credit for messages is reset to zero.
+
+        It shows whether a delivery was made under the current credit.
+        """
         self._last_credit_request = 0, 0.0
         """The number of the latest request that gave credit, and the time of its arrival."""
         self._credit_timer: asyncio.TimerHandle | None = None
-        """The timer of a request with `wait_ms`. While it exists, the next delivery ends the credit."""
+        """The timer that cancels the worker's remaining credit when its request's `wait_ms` has passed.
+
+        While this timer exists, the next delivery also cancels the remaining credit.
+        """
         self._quota_wait_task: asyncio.Task[None] | None = None
         self._uncommitted_deliveries: deque[tuple[int, int]] = deque()
         """The revision and the message count of each delivery that was sent before its commit."""
@@ -125,16 +135,16 @@ class ConsumeStreamServer(QueueReceiver):
                     self._workers.deliveries.release(delivery.leases)
 
     def accept_leases(self, leases: Sequence[RowLease], lease_ms: int, now_ms: float) -> None:
-        revision, (request_number, credited_ms) = (
+        revision, (request_number, credit_granted_at_ms) = (
             self._commits.next_revision,
             self._last_credit_request,
         )
-        is_early = leases[0].delivery.lease == EARLY_LEASE
-        waited_ms = int(now_ms - credited_ms)
+        may_send_before_commit = leases[0].delivery.lease == PRECOMMIT_LEASE_NUMBER
+        waited_ms = int(now_ms - credit_granted_at_ms)
         ends_credit = self._credit_timer is not None
         self._deliveries.append(
             _PendingDelivery(
-                0 if is_early else revision,
+                0 if may_send_before_commit else revision,
                 leases,
                 lease_ms,
                 revision,

@@ -52,8 +52,10 @@ RESTART_DELAY_S: Final = 0.5
 STARTS_AT_ONCE: Final = 10
 """A new coordinator starts this many queues in each turn of the event loop."""
 IDS_PER_RECOVERY: Final = 1 << 48
-"""Each forced recovery starts a new range of this many message ids, because workers may still hold
-receipts for ids that the recovery lost.
+"""The size of the range of message ids that a queue uses between two forced recoveries.
+
+Each forced recovery starts a new range, because workers may still hold receipts for ids that the
+recovery lost.
 """
 
 _LOG = logging.getLogger(__name__)
@@ -61,8 +63,8 @@ _LOG = logging.getLogger(__name__)
 
 def log_failure(error: BaseException) -> None:
     """Log a coordinator's failure, with a traceback unless it is a replication error."""
-    defect = None if isinstance(error, ReplicationError) else error
-    _LOG.error("queue_coordinator_failed", exc_info=defect, extra={"reason": str(error)})
+    unexpected_error = None if isinstance(error, ReplicationError) else error
+    _LOG.error("queue_coordinator_failed", exc_info=unexpected_error, extra={"reason": str(error)})
 
 
 def unknown_native_queue(name: str) -> StreamlogError:
@@ -124,9 +126,9 @@ class QueueSupervisor:
     async def _start_all_and_watch(self) -> None:
         self._may_start_queues = True
         try:
-            for number, name in enumerate(sorted(self._state()), start=1):
+            for queue_number, name in enumerate(sorted(self._state()), start=1):
                 self.start_queue(name)
-                if number % STARTS_AT_ONCE == 0:
+                if queue_number % STARTS_AT_ONCE == 0:
                     await asyncio.sleep(0)
                     self._metadata.notify()
             while True:
@@ -188,8 +190,8 @@ class QueueCoordinator(
                     "the node has just started, and may have missed a revocation"
                 )
             head = queue_state.head
-            first_id = recovery_epoch_of(self.term) * IDS_PER_RECOVERY
-            head.next_message_id = max(head.next_message_id, first_id)
+            first_message_id = recovery_epoch_of(self.term) * IDS_PER_RECOVERY
+            head.next_message_id = max(head.next_message_id, first_message_id)
             queue_state = replace(queue_state, head_data=head.SerializeToString())
             return RunningQueue(
                 queue_state,
@@ -237,11 +239,11 @@ class QueueCoordinator(
         name: str,
         definition: pb.QueueDefinition,
         owner: Owner,
-        starts: Mapping[PartitionId, int],
+        start_offsets: Mapping[PartitionId, int],
     ) -> QueueChange:
         """Build the first state change of a new queue, which creates the queue when committed.
 
-        `starts` has the offset at which to begin reading, for the partitions where that is known.
+        `start_offsets` has the offset at which to begin reading, for the partitions where that is known.
         """
         head = QueueHead(
             name=name,
@@ -251,12 +253,15 @@ class QueueCoordinator(
             recovery_epochs={
                 partition_map_key(partition): len(cut_offsets)
                 for partition, cut_offsets in self._topic_access.recovery_cut_offsets.items()
-                if partition in starts
+                if partition in start_offsets
             },
         )
         change = build_change(
             head,
-            {partition: (offset,) * PRIORITY_LEVELS_MAX for partition, offset in starts.items()},
+            {
+                partition: (offset,) * PRIORITY_LEVELS_MAX
+                for partition, offset in start_offsets.items()
+            },
             {},
             {},
         )

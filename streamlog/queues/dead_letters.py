@@ -1,8 +1,9 @@
 """Stores each of a queue's dead messages in its dead-letter topic exactly once.
 
-Each batch is a fenced append: the queue commits it to its own log, with a new producer epoch,
-before sending it. A later coordinator that finds the batch there sends it again, and the topic
-recognizes the duplicate by that epoch.
+A dead message is one that was rejected, ran out of attempts, or expired. Before the queue sends a
+batch of them, it commits the batch's messages and a new producer epoch to its own log. A later
+coordinator that finds the batch there sends it again, and the topic recognizes the duplicate by
+that epoch.
 
 Each attempt needs the owner's permission to read the queue's topics and to write the dead-letter
 topic.
@@ -108,17 +109,20 @@ class DeadLetterSender:
         )
         queue.head.outbox.CopyFrom(fenced_append)
         remaining_bytes = BATCH_BYTES
-        id_ = -1
+        message_id = -1
         dead_ids = queue.open_messages.by_phase[DEAD]
         for index in range(min(BATCH_RECORDS, queue.open_messages.counts[DEAD])):
-            id_ = id_ + 1 if index and id_ + 1 in dead_ids else next(iter(dead_ids))
+            message_id = (
+                message_id + 1 if index and message_id + 1 in dead_ids else next(iter(dead_ids))
+            )
             if (
-                remaining_bytes := remaining_bytes - queue.open_messages.messages[id_].size_bytes
+                remaining_bytes := remaining_bytes
+                - queue.open_messages.messages[message_id].size_bytes
             ) < 0 and index:
                 break
-            queue.open_messages.split(id_, 1)
+            queue.open_messages.split(message_id, 1)
             queue.open_messages.set_delivery(
-                id_, queue.open_messages.delivery_of(id_)._replace(phase=SENDING)
+                message_id, queue.open_messages.delivery_of(message_id)._replace(phase=SENDING)
             )
 
     async def _send_batch(self) -> None:
@@ -128,12 +132,16 @@ class DeadLetterSender:
         topic = self._topic_access.view.topic_by_id(queue.head.outbox.topic_id)
         # A batch for a former dead-letter topic must not wait for a permission that may never return,
         # or for keys and schemas that its messages lack.
-        is_former = topic is not None and topic.name != queue.config.dead_letter_topic
-        is_strict = topic is not None and (
+        is_former_dead_letter_topic = (
+            topic is not None and topic.name != queue.config.dead_letter_topic
+        )
+        needs_keys_or_schemas = topic is not None and (
             topic.config.is_compacted or topic.config.validates_schemas
         )
         if self._topic_access.is_deleted(queue.head.outbox.topic_id) or (
-            topic and is_former and (is_strict or self._missing_write_permission(topic.name))
+            topic
+            and is_former_dead_letter_topic
+            and (needs_keys_or_schemas or self._missing_write_permission(topic.name))
         ):
             for id_ in ids:
                 queue.open_messages.set_delivery(
@@ -161,8 +169,8 @@ class DeadLetterSender:
         for id_ in list(
             queue.open_messages.by_phase[SENDING]
         ):  # A forced recovery may have closed some.
-            queue.open_messages.close_row(id_)
-        queue.total_increments.update(
+            queue.open_messages.remove_finished_range(id_)
+        queue.uncommitted_counter_deltas.update(
             dead_letters=len(dead_letters), deleted=len(ids) - len(dead_letters)
         )
 
@@ -179,8 +187,9 @@ class DeadLetterSender:
             raise StreamlogError(Reason.PERMISSION_DENIED, denial_reason)
 
     def _build_dead_letter(self, id_: int, record: Record, timestamp_ms: int) -> Record:
-        """Build a dead letter. It omits the record's id, expiry and timestamp, which would
-        otherwise take effect again.
+        """Build the record that stores a failed message in the dead-letter topic, with diagnostic headers.
+
+        It omits the original record's id, expiry and timestamp, which would otherwise take effect again.
         """
         message = self._dispatcher.open_messages.messages[id_]
         delivery = self._dispatcher.open_messages.delivery_of(id_)

@@ -26,8 +26,8 @@ from streamlog.v1.record_pb2 import Record
 
 UNREADABLE_DELAY_MS: Final = 1_000
 """The redelivery delay of messages whose records cannot be read at the moment."""
-CHECKED_ROWS_MAX: Final = 2_000
-"""The most rows of waiting messages that are checked for removed records after an empty delivery."""
+RANGES_CHECKED_FOR_DELETION_MAX: Final = 2_000
+"""The most ranges of ready messages that are checked for deleted records after a delivery was empty."""
 
 
 class DeliveredRun(NamedTuple):
@@ -67,7 +67,8 @@ class DeliveryBuilder:
         self._now = now
         self._on_change = on_change
         self.dropped_count = 0
-        """The number of messages so far that were closed because they could not be delivered."""
+        """The number of messages so far that were removed from the queue because they could not be delivered.
+        """
 
     async def load_messages(
         self,
@@ -78,8 +79,9 @@ class DeliveryBuilder:
     ) -> list[DeliveredRun]:
         """Read and return the messages of these leases. Raises StreamlogError if none can be read.
 
-        Messages that cannot be read step aside for a while. With `keeps_order`, they keep their place
-        instead, and the caller must pause before it leases again.
+        Messages that cannot be read are released with a redelivery delay, so later messages overtake them.
+        With `keeps_order`, they are released without a delay and keep their position instead, and the
+        caller must pause before it leases again.
         """
         previous_dropped_count = self.dropped_count
         records_by_lease_id = await self._read_records(
@@ -133,7 +135,7 @@ class DeliveryBuilder:
             for id_ in open_messages.by_phase[READY]
             if open_messages.messages[id_].partition_id in partitions
         )
-        for id_ in list(islice(ready_ids, CHECKED_ROWS_MAX)):
+        for id_ in list(islice(ready_ids, RANGES_CHECKED_FOR_DELETION_MAX)):
             if (message := open_messages.messages.get(id_)) is None:
                 continue
             (record_runs,) = await self._topic_access.read_records([message])
@@ -209,21 +211,21 @@ class DeliveryBuilder:
         original partition.
         """
         (record,) = existing_records.records
-        name, partition, offset, original_record = original_record_of(
+        original_topic_name, partition, offset, original_record = original_record_of(
             self._dispatcher, topic, lease.message, record
         )
-        if original_record is not record and name not in self._dispatcher.topics:
+        if original_record is not record and original_topic_name not in self._dispatcher.topics:
             # Its topic was unbound since the redrive.
             self._drop_and_count(range(lease.id, lease.id + 1), "purged")
             return None
         if original_record is not record and partition_filter is not None:
-            source_topic = self._topic_access.view.topic(name)
-            origin = source_topic.topic_id if source_topic else 0, partition
-            if origin not in partition_filter:
-                self._dispatcher.open_messages.set_origin(lease.id, origin)
+            source_topic = self._topic_access.view.topic(original_topic_name)
+            original_partition_id = source_topic.topic_id if source_topic else 0, partition
+            if original_partition_id not in partition_filter:
+                self._dispatcher.open_messages.set_origin(lease.id, original_partition_id)
                 self.release([lease])
                 return None
-        record_location = (name, partition, offset)
+        record_location = (original_topic_name, partition, offset)
         ids = range(lease.id, lease.id + 1)
         return self._build_delivered_run(
             lease, ids, record_location, existing_records._replace(records=[original_record])
@@ -254,9 +256,9 @@ class DeliveryBuilder:
         )
         self._on_change()
 
-    def _drop_and_count(self, ids: range, counter: str) -> None:
+    def _drop_and_count(self, ids: range, counter_name: str) -> None:
         count = self._dispatcher.drop_messages(ids)
-        self._dispatcher.total_increments[counter] += count
+        self._dispatcher.uncommitted_counter_deltas[counter_name] += count
         self.dropped_count += count
         self._on_change()
 

@@ -1,13 +1,14 @@
-"""Finds the members whose filters some records pass, without trying the filters of all members.
+"""Indexes record filters, to find the queue readers that want a record without trying every filter.
 
-The index is a tree whose edges are conditions. A filter is stored at the end of a path of its
-conditions, with one path for each alternative of `any_of`. A look-up follows only the edges that
-hold for a record, which the tables of `value_tables` find, and it tries a filter only at the end of
-its path. Members with the same filter share that attempt.
+Whoever adds filters to the index is a "member". The index is a tree whose edges are conditions. A
+filter is stored at the end of a path of its conditions, with one path for each alternative of
+`any_of`. A look-up follows only the edges that hold for a record, which the tables of
+`value_tables` find, and it tries a filter only at the end of its path. Members with the same filter
+share that attempt.
 
-Equalities and prefixes come first in a path, because a record satisfies few of them. It can satisfy
-any number of ranges and negations, so those that most filters share come next. If one of them fails,
-it rules out all those filters at once.
+Equalities and prefixes come first in a path, because a record satisfies few of them. A record can
+satisfy any number of ranges and negations, so those that most filters share come next. If one of
+them fails, it rules out all those filters at once.
 
 Invariant: a record that passes a filter satisfies every condition on one of the filter's paths.
 """
@@ -35,13 +36,19 @@ from streamlog.v1.record_pb2 import Record
 
 STEPS_MAX: Final = 4_000
 STEPS_PER_RECORD: Final = 16
-"""The steps that a look-up may take for each record, in addition to STEPS_MAX."""
+"""How many tree visits and filter checks a search of the filter index may make for each record.
+
+These steps are allowed in addition to STEPS_MAX.
+"""
 HEADERS_PER_STEP: Final = 16
 """The number of a record's headers for which a visit to a tree node counts one extra step."""
 EDGES_MAX: Final = 512
-"""A member's paths are shortened to about this many edges in total, but to no fewer than two each."""
+"""The approximate most conditions that the index's tree stores for all filters of one reader.
 
-_TABLES: Final[Mapping[ComparisonKind, type[ConditionTable[Any, Any]]]] = {
+Each path of conditions is shortened to fit this total, but to no fewer than two conditions.
+"""
+
+_TABLE_CLASS_BY_COMPARISON: Final[Mapping[ComparisonKind, type[ConditionTable[Any, Any]]]] = {
     ComparisonKind.EQUAL: value_tables.EqualTable,
     ComparisonKind.PREFIX: value_tables.PrefixTable,
     ComparisonKind.WITHIN: value_tables.WithinRangeTable,
@@ -60,12 +67,15 @@ class _Node:
 
     parent: _Node | None = None
     condition: FilterCondition | None = None
-    """The edge that leads here. Only the root has none."""
+    """The filter condition on the edge from the parent to this node, or None for the root."""
     size: int = 0
-    """The number of its children and leaves."""
+    """The number of this node's child nodes plus the number of filters that are stored at this node."""
     edges: _Edges = field(default_factory=dict)
     negated_edges: _Edges = field(default_factory=dict)
-    """The edges of negated conditions, which also hold for a record that lacks their subject."""
+    """The edges to child nodes whose conditions are negations, such as "not equal".
+
+    These also hold for a record that lacks the key or header that they test.
+    """
     leaves: dict[bytes, _FilterLeaf] = field(default_factory=dict)
     """The filters whose paths end here, by their serialized form."""
 
@@ -73,7 +83,7 @@ class _Node:
         """Return the child that a record reaches if it meets `condition`, and add it if it is missing."""
         kind, subject, operand = condition
         tables = self._edges_of(kind).setdefault(subject, {})
-        table = tables.get(kind) or tables.setdefault(kind, _TABLES[kind]())
+        table = tables.get(kind) or tables.setdefault(kind, _TABLE_CLASS_BY_COMPARISON[kind]())
         if operand not in table.targets:
             table.add(operand, _Node(self, condition))
             self.size += 1
@@ -125,9 +135,9 @@ class FilterIndex(Generic[Member]):
         self._root = _Node()
         self._unfiltered_members: dict[Member, None] = {}
         self._members: dict[Member, tuple[dict[_FilterLeaf, None], list[FilterCondition]]] = {}
-        """Each member's leaves, and the conditions that it has added to `_condition_uses`."""
+        """For each member, the tree's leaves with its filters, and what it has added to `_condition_uses`."""
         self._condition_uses: Counter[FilterCondition] = Counter()
-        """How many paths have each range and each negation."""
+        """For each range condition and negated condition, how many paths of the filter tree contain it."""
 
     def add(self, member: Member, filters: Sequence[RecordFilter]) -> None:
         """Add a member that is not in the index. If it has no filters, every record matches it."""
@@ -135,14 +145,15 @@ class FilterIndex(Generic[Member]):
         if not filters:
             self._unfiltered_members[member] = None
             return
-        depth = max(
+        path_length_max = max(
             2, EDGES_MAX // sum([len(record_filter.any_of) or 1 for record_filter in filters])
         )
         for record_filter in filters:
             required_conditions, alternatives = indexable_conditions(record_filter)
             paths = [
-                [alternative, *required_conditions[: depth - 1]] for alternative in alternatives
-            ] or [required_conditions[:depth]]
+                [alternative, *required_conditions[: path_length_max - 1]]
+                for alternative in alternatives
+            ] or [required_conditions[:path_length_max]]
             serialized_filter = record_filter.SerializeToString()
             for path in paths:
                 node = self._root
@@ -216,10 +227,10 @@ class _MemberSearch:
         self, node: _Node, record: Record, values: Mapping[FilterSubject, Sequence[bytes]]
     ) -> None:
         is_finished = self.finished.__contains__
-        steps = 1 + len(record.headers) // HEADERS_PER_STEP
-        self.steps_left -= steps + len(node.negated_edges)
+        steps_per_check = 1 + len(record.headers) // HEADERS_PER_STEP
+        self.steps_left -= steps_per_check + len(node.negated_edges)
         for leaf in filterfalse(is_finished, node.leaves.values()):
-            self.steps_left -= steps
+            self.steps_left -= steps_per_check
             if self.steps_left < 0:
                 return
             if passes_filter(leaf.record_filter, record):
@@ -231,9 +242,9 @@ class _MemberSearch:
                     return
                 self.visit(child, record, values)
 
-    def _mark_finished(self, part: _Node | _FilterLeaf) -> None:
-        self.finished.add(part)
-        if (parent := part.parent) is not None:
+    def _mark_finished(self, node_or_leaf: _Node | _FilterLeaf) -> None:
+        self.finished.add(node_or_leaf)
+        if (parent := node_or_leaf.parent) is not None:
             self.finished_parts[parent] = self.finished_parts.get(parent, 0) + 1
             if self.finished_parts[parent] == parent.size:
                 self._mark_finished(parent)

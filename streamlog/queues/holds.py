@@ -1,9 +1,9 @@
 """Keeps retention from deleting records that a queue with `hold.retention` has not finished with.
 
-Before a partition's leader deletes by retention, it asks every queue coordinator for its holds.
-The coordinators answer from their committed state, so a hold survives any failover. Only a
-seek moves a hold back, and only to finished records. So the last answer of a coordinator that is
-unavailable is still safe to use.
+A "hold" is the lowest offset of a partition that such a queue still needs. Before a partition's
+leader deletes by retention, it asks every queue coordinator for its holds. The coordinators answer
+from their committed state, so a hold survives any failover. Only a seek moves a hold back, and only
+to finished records. So the last answer of a coordinator that is unavailable is still safe to use.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class RetentionHolds:
         self._view = view
         self._calls = calls
         self._answers: dict[int, HoldsResponse] = {}
-        """The last answer of each coordinator, by its partition."""
+        """The offsets to retain that each queue coordinator last reported, by its partition of `__queues`."""
 
     async def gather(self) -> dict[PartitionId, int] | None:
         """Return the lowest offset to keep in each partition, or None if that is not known."""
@@ -62,16 +62,16 @@ class RetentionHolds:
         if state is None or topic is None or state.cluster_version < VERSION_WITH_RETENTION_HOLDS:
             return {}
         lowest_offsets: dict[PartitionId, int] = {}
-        for number in range(len(topic.partitions)):
+        for coordinator_partition in range(len(topic.partitions)):
             try:
-                self._answers[number] = await self._calls.call(
-                    (topic.topic_id, number), "Holds", HoldsRequest(), HoldsResponse
+                self._answers[coordinator_partition] = await self._calls.call(
+                    (topic.topic_id, coordinator_partition), "Holds", HoldsRequest(), HoldsResponse
                 )
             except StreamlogError as error:
-                if number not in self._answers:
+                if coordinator_partition not in self._answers:
                     _LOG.warning("retention_waits_for_queues", extra={"reason": error.message})
                     return None
-            for hold in self._answers[number].holds:
+            for hold in self._answers[coordinator_partition].holds:
                 partition = hold.topic_id, hold.partition
                 lowest_offsets[partition] = min(
                     hold.offset, lowest_offsets.get(partition, hold.offset)

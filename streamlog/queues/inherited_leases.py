@@ -15,7 +15,7 @@ from replication.wakeup import Wakeup
 from streamlog.model.errors import StreamlogError
 from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
 from streamlog.queues.core.reservation import RESERVATION_WINDOW_MS
-from streamlog.queues.core.state import EARLY_LEASE
+from streamlog.queues.core.state import PRECOMMIT_LEASE_NUMBER
 from streamlog.queues.intake import TopicIntake
 from streamlog.queues.receipts import LeasedRange
 
@@ -23,8 +23,11 @@ RETRY_S: Final = 0.25
 POLL_S: Final = 1.0
 CLOCK_DRIFT_FACTOR: Final = 1.1
 """The factor by which the former coordinator's clock may be slower than this one."""
-_NEVER_REPORTS: Final = (1 << 64) - 1
-"""A placeholder id for a worker that has not reported in time. No stream is expected to have it."""
+_UNREPORTED_WORKER_PLACEHOLDER_ID: Final = (1 << 64) - 1
+"""A fake consumer id that records that some worker never reported its leases after a failover.
+
+No real Consume stream is expected to have this id.
+"""
 
 
 class InheritedLeases:
@@ -70,7 +73,7 @@ class InheritedLeases:
         """
         if consumer_id in self._reservation.unreported_consumers:
             # A later coordinator's worker has the same id, and its report must not erase the doubt.
-            self._reservation.unreported_consumers[_NEVER_REPORTS] = None
+            self._reservation.unreported_consumers[_UNREPORTED_WORKER_PLACEHOLDER_ID] = None
         self._awaited_consumers.pop(consumer_id, None)
         if not self._awaited_consumers:
             self._all_reported.notify()
@@ -82,12 +85,14 @@ class InheritedLeases:
         because a later record may belong to a transaction that is waiting for this call. Raises
         StreamlogError.
         """
-        early_id_ranges = [ids for ids, lease in leases if lease == EARLY_LEASE]
+        uncommitted_id_ranges = [
+            ids for ids, lease_number in leases if lease_number == PRECOMMIT_LEASE_NUMBER
+        ]
 
         def has_unread() -> bool:
             return any(
                 self._reservation.has_unread_reserved_id(ids, self._dispatcher.cursors)
-                for ids in early_id_ranges
+                for ids in uncommitted_id_ranges
             )
 
         if has_unread():
@@ -105,7 +110,7 @@ class InheritedLeases:
                 self._reservation.offsets.clear()
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
-        while self._awaited_consumers and self._dispatcher.unclaimed_rows():
+        while self._awaited_consumers and self._dispatcher.unclaimed_range_ids():
             await self._wait_for_reports(POLL_S)
         self._dispatcher.release_unclaimed_messages(self._now())
         self._on_change()

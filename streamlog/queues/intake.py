@@ -1,8 +1,9 @@
-"""Reads a queue's topics and opens their records as messages, as far as there is room.
+"""Reads a queue's topics, and adds their records to the queue as messages while it has room for them.
 
-Each priority level reads each partition by itself, so an urgent message is found behind any backlog.
-The partitions of a level take turns. Where the queue allows it, consecutive records of similar size
-and age are opened as one run. One more reader returns to postponed messages (`core.postponed`).
+Each priority level reads each partition by itself, so an urgent message is found behind any
+backlog. Within a level, the partitions take turns. Where the queue allows it, consecutive records
+of similar size and age are added as one run. One more task rereads postponed messages
+(`core.postponed`).
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher
 from streamlog.queues.core.postponed import PartitionKey
 from streamlog.queues.core.state import MessageRange, partition_map_key
 from streamlog.queues.rows import (
-    append_or_merge_row,
+    append_or_merge_range,
     message_from_record,
     messages_of_keys,
     priority_of,
@@ -47,14 +48,14 @@ TURN_RECORDS_MAX: Final = 500
 CATCH_UP_S: Final = 2.0
 """The longest time for which a call waits until the queue has read what it needs."""
 END_POLL_S: Final = 2.0
-"""How often a queue that is behind asks for the bounds of its partitions."""
+"""The interval at which a queue with a backlog fetches the start and end offsets of its partitions."""
 POLLS_PER_SKIP: Final = 15
-"""After this many END_POLL_S intervals, the cursors move past records that the filters left out."""
+"""How often, in END_POLL_S intervals, an idle reader advances past records that its filters rejected."""
 UNKNOWN_START: Final = -1
 """The placeholder for a log's start that is not known yet. It is below every real offset."""
 FIRST_RETRY_S: Final = 0.05
 RETRY_S_MAX: Final = 1.0
-"""The first and the longest pause between retries."""
+"""The longest pause between retries of a failed read. The pause starts at FIRST_RETRY_S and doubles."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -82,9 +83,9 @@ class TopicIntake:
         self._on_read = on_read
         self._waiting_readers: dict[WaitingReader, None] = {}
         self.run_ban_count = 0
-        """How many changes of the definition wait for all runs to be split.
+        """The number of queue alterations in progress that need every run split into single messages.
 
-        No new runs are made meanwhile.
+        While it is not zero, newly read messages are not combined into runs.
         """
         self._readers: dict[tuple[PartitionId, range], asyncio.Task[None] | None] = {}
         """The reader tasks, keyed by partition and by the priorities of a level."""
@@ -92,19 +93,25 @@ class TopicIntake:
         """The filters of each topic id. An empty list accepts all records."""
         self._level_locks: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._room_signals: defaultdict[int, Wakeup] = defaultdict(Wakeup)
-        """For each level, the signal for the reader that holds the level's lock and waits for room."""
+        """For each priority level, the signal that the queue has room for more of that level's messages.
+
+        Only the reader that holds the level's lock waits for it.
+        """
         self._is_polling_ends = self._is_reading_postponed = False
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
         self._start_offsets: dict[PartitionId, int] = {}
         self._saw_control_entry = False
-        """Whether a log's start may have moved. Older leaders report a trim only by a control entry."""
+        """Whether a reader has passed a control entry since the partitions' offsets were last polled.
+
+        A log's start may then have moved, because older leaders report a trim only by a control entry.
+        """
         self._has_holes: dict[PartitionId, bool] = {}
         self._average_record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
         self._read_position_times_ms: dict[PartitionId, dict[int, int]] = {}
-        """For each level, the timestamp of the record at which it stopped reading."""
+        """For each partition and priority level, the timestamp of the record at which reading has stopped."""
 
     def sync_readers(self) -> None:
         """Update cursors and readers after the definition or the cluster's metadata has changed."""
@@ -124,8 +131,8 @@ class TopicIntake:
             self._filters[topic.topic_id] = (
                 filters if all(record_filter.ByteSize() for record_filter in filters) else []
             )
-            for number in () if queue.held_reason else range(len(topic.partitions)):
-                if (partition := (topic.topic_id, number)) not in queue.cursors:
+            for partition_number in () if queue.held_reason else range(len(topic.partitions)):
+                if (partition := (topic.topic_id, partition_number)) not in queue.cursors:
                     queue.set_cursor(partition, (0,) * PRIORITY_LEVELS_MAX)
                     queue.head.unseen[partition_map_key(partition)] = True
         for topic_id in dict.fromkeys(
@@ -167,8 +174,8 @@ class TopicIntake:
 
         Each first moves past the records that arrived meanwhile and did not pass the queue's filters.
         """
-        for sleeper in list(self._waiting_readers):
-            self._tails.wake(sleeper)
+        for waiting_reader in list(self._waiting_readers):
+            self._tails.wake(waiting_reader)
 
     def stop_readers(self) -> None:
         """End the readers, which may be waiting at their old offsets. `sync_readers` restarts them."""
@@ -181,13 +188,15 @@ class TopicIntake:
     def on_forced_recovery(self, partition: PartitionId) -> None:
         """Move a cursor back to where a forced recovery has cut the log, if there was one."""
         queue = self._dispatcher
-        recoveries = self._topic_access.recovery_cut_offsets.get(partition, ())
-        epoch = queue.head.recovery_epochs.get(partition_map_key(partition), 0)
-        if epoch > len(recoveries):
+        cut_offsets = self._topic_access.recovery_cut_offsets.get(partition, ())
+        seen_recovery_count = queue.head.recovery_epochs.get(partition_map_key(partition), 0)
+        if seen_recovery_count > len(cut_offsets):
             self._topic_access.evict(partition)
-        elif epoch < len(recoveries) and partition in queue.cursors:
-            queue.head.recovery_epochs[partition_map_key(partition)] = len(recoveries)
-            self._count_deleted(queue.truncate_partition(partition, recoveries[epoch]))
+        elif seen_recovery_count < len(cut_offsets) and partition in queue.cursors:
+            queue.head.recovery_epochs[partition_map_key(partition)] = len(cut_offsets)
+            self._count_deleted(
+                queue.truncate_partition(partition, cut_offsets[seen_recovery_count])
+            )
             self.ends.pop(partition, None)
             self._on_read()
 
@@ -226,15 +235,20 @@ class TopicIntake:
             and self._cursor_of_level(partition, level) < self.ends.get(partition, 0)
             and self._dispatcher.open_messages.room(level[0], is_wanted=True)
         )
-        if key := max(readers_with_backlog, key=lambda reader_key: reader_key[1][0], default=None):
-            self._readers[key] = self._readers.pop(key)  # The others come first next time.
-            await self._load_at_cursor(*key)
-            if key in self._readers:
+        if chosen_reader_key := max(
+            readers_with_backlog, key=lambda reader_key: reader_key[1][0], default=None
+        ):
+            self._readers[chosen_reader_key] = self._readers.pop(
+                chosen_reader_key
+            )  # The others come first next time.
+            await self._load_at_cursor(*chosen_reader_key)
+            if chosen_reader_key in self._readers:
                 self._admit_cached_records(
-                    *key, self._dispatcher.open_messages.room(key[1][0], is_wanted=True)
+                    *chosen_reader_key,
+                    self._dispatcher.open_messages.room(chosen_reader_key[1][0], is_wanted=True),
                 )
                 self._on_read()
-        return key is not None
+        return chosen_reader_key is not None
 
     async def read_reserved_offsets(self, is_needed: Callable[[], bool] = lambda: True) -> None:
         """Read the offsets that were reserved for delivery before a commit, even if the queue is full.
@@ -266,10 +280,10 @@ class TopicIntake:
             if partition in reserved_by_partition and partition[0] not in self._filters:
                 raise leader_unavailable_error("this node does not know the queue's topics yet")
 
-    def has_read_up_to(self, ends: Mapping[PartitionId, int]) -> bool:
-        """Return whether each reader has reached its partition's offset in `ends`, or has no room."""
+    def has_read_up_to(self, end_offsets: Mapping[PartitionId, int]) -> bool:
+        """Return whether each reader has reached its partition's offset in `end_offsets`, or has no room."""
         return not self._next_postponed_key() and all(
-            self._cursor_of_level(partition, level) >= ends.get(partition, 0)
+            self._cursor_of_level(partition, level) >= end_offsets.get(partition, 0)
             or not self._dispatcher.open_messages.room(level[0])
             for partition, level in self._readers
         )
@@ -312,10 +326,10 @@ class TopicIntake:
 
     def update_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
         """Update the known start and end of a partition, and wake its readers if it has grown."""
-        is_current = len(bounds.recoveries) == len(
+        has_same_recovery_epoch = len(bounds.recoveries) == len(
             self._topic_access.recovery_cut_offsets.get(partition, ())
         )
-        if partition in self._dispatcher.cursors and is_current:
+        if partition in self._dispatcher.cursors and has_same_recovery_epoch:
             self._has_holes[partition] = bounds.has_holes
             self._average_record_bytes[partition] = bounds.size_bytes / max(
                 1, bounds.end - bounds.start
@@ -380,8 +394,8 @@ class TopicIntake:
         """Drop the messages of a topic that was unbound or deleted."""
         queue = self._dispatcher
         messages = self._dispatcher.open_messages.messages
-        dropped_count = queue.drop_rows(
-            id_ for id_, row in messages.items() if row.topic_id == topic_id
+        dropped_count = queue.drop_message_ranges(
+            id_ for id_, message_range in messages.items() if message_range.topic_id == topic_id
         )
         for partition in [partition for partition in queue.cursors if partition[0] == topic_id]:
             dropped_count += queue.unread_count(partition, self.ends.get(partition, 0))
@@ -400,7 +414,7 @@ class TopicIntake:
         if self._topic_access.is_deleted(topic_id):
             self._count_deleted(dropped_count)
         else:
-            queue.total_increments["purged"] += dropped_count
+            queue.uncommitted_counter_deltas["purged"] += dropped_count
 
     async def _run_reader(self, partition: PartitionId, level: range) -> None:
         """Keep reading one partition for one priority level, as far as there is room."""
@@ -481,9 +495,9 @@ class TopicIntake:
             partition, range(start, stop_offset), messages, admit
         )
         if self._has_holes.get(partition):
-            queue.total_increments.update(deleted=missing_count, cleaned=missing_count)
+            queue.uncommitted_counter_deltas.update(deleted=missing_count, cleaned=missing_count)
         elif filters:  # The filters have changed.
-            queue.total_increments["filtered"] += missing_count
+            queue.uncommitted_counter_deltas["filtered"] += missing_count
         else:
             self._count_deleted(missing_count)
 
@@ -493,25 +507,29 @@ class TopicIntake:
         Return False if the wait ended without one.
         """
         offset = self._cursor_of_level(partition, level)
-        woken = asyncio.get_running_loop().create_future()
-        skip = partial(self._skip_filtered, partition)
-        read = partial(self._read_for_waiting_reader, partition, level)
-        start = self._start_offsets.get(partition, UNKNOWN_START)
+        wake_future = asyncio.get_running_loop().create_future()
+        skip_filtered = partial(self._skip_filtered, partition)
+        read_cached = partial(self._read_for_waiting_reader, partition, level)
+        known_start_offset = self._start_offsets.get(partition, UNKNOWN_START)
         filters = self._filters.get(partition[0], ())
-        sleeper = WaitingReader(partition, offset, start, filters, skip, read, woken)
-        if self._topic_access.cached_batch(partition, offset) or not self._tails.join(sleeper):
+        waiting_reader = WaitingReader(
+            partition, offset, known_start_offset, filters, skip_filtered, read_cached, wake_future
+        )
+        if self._topic_access.cached_batch(partition, offset) or not self._tails.join(
+            waiting_reader
+        ):
             return True
         self.problems.pop(partition, None)
-        self._waiting_readers[sleeper] = None
+        self._waiting_readers[waiting_reader] = None
         try:
-            news = await woken
+            bounds_or_error = await wake_future
         finally:
-            del self._waiting_readers[sleeper]
-            self._tails.leave(sleeper)
-        if isinstance(news, StreamlogError):
-            raise news
-        if news is not None and partition in self._dispatcher.cursors:
-            self._apply_log_bounds(partition, *news)
+            del self._waiting_readers[waiting_reader]
+            self._tails.leave(waiting_reader)
+        if isinstance(bounds_or_error, StreamlogError):
+            raise bounds_or_error
+        if bounds_or_error is not None and partition in self._dispatcher.cursors:
+            self._apply_log_bounds(partition, *bounds_or_error)
         return self._cursor_of_level(partition, level) < self.ends.get(partition, 0)
 
     def _read_for_waiting_reader(
@@ -541,7 +559,7 @@ class TopicIntake:
             self.ends[partition] = max(end, self.ends.get(partition, 0))
         if self._dispatcher.cursors.get(partition) == (start,) * PRIORITY_LEVELS_MAX:
             self._dispatcher.set_cursor(partition, (end,) * PRIORITY_LEVELS_MAX)
-            self._dispatcher.total_increments["filtered"] += end - start
+            self._dispatcher.uncommitted_counter_deltas["filtered"] += end - start
             self._on_read()
 
     async def _load_at_cursor(self, partition: PartitionId, level: range) -> None:
@@ -556,25 +574,27 @@ class TopicIntake:
         if partition in self._dispatcher.cursors:  # The topic may have been unbound meanwhile.
             self._apply_log_bounds(partition, start, end)
 
-    def _apply_log_bounds(self, partition: PartitionId, start: int, end: int) -> None:
+    def _apply_log_bounds(
+        self, partition: PartitionId, log_start_offset: int, log_end_offset: int
+    ) -> None:
         """Store a log's new bounds, and drop the messages that retention has deleted."""
-        self.ends[partition] = end
+        self.ends[partition] = log_end_offset
         if not self._is_polling_ends:
             self._start_polling_ends()
         # What was deleted before the queue first looked at the log was never its message.
         cursor = self._dispatcher.cursors[partition]
         unseen_partitions = self._dispatcher.head.unseen
-        has_looked = True
+        has_seen_log = True
         if unseen_partitions and unseen_partitions.pop(partition_map_key(partition), False):
-            has_looked = any(cursor)  # The queue may have read from the node's cache.
+            has_seen_log = any(cursor)  # The queue may have read from the node's cache.
             self._dispatcher.set_cursor(
                 partition, cursor
             )  # The next commit stores that it has looked.
-        deleted_count = self._dispatcher.skip_to(partition, start)
-        self._count_deleted(deleted_count if has_looked else 0)
-        if start > self._start_offsets.get(partition, 0):
-            self._count_deleted(self._dispatcher.drop_waiting_below(partition, start))
-        self._start_offsets[partition] = start
+        deleted_count = self._dispatcher.skip_to(partition, log_start_offset)
+        self._count_deleted(deleted_count if has_seen_log else 0)
+        if log_start_offset > self._start_offsets.get(partition, 0):
+            self._count_deleted(self._dispatcher.drop_waiting_below(partition, log_start_offset))
+        self._start_offsets[partition] = log_start_offset
 
     def _skip_control_entries(self, partition: PartitionId, level: range) -> bool:
         """Advance a priority level's read position past offsets without records. Return if it moved.
@@ -589,7 +609,7 @@ class TopicIntake:
 
     def _count_deleted(self, deleted_count: int) -> None:
         if deleted_count:
-            self._dispatcher.total_increments["deleted"] += deleted_count
+            self._dispatcher.uncommitted_counter_deltas["deleted"] += deleted_count
             _LOG.warning(
                 "queue_records_deleted",
                 extra={"queue": self._dispatcher.head.name, "count": deleted_count},
@@ -605,32 +625,36 @@ class TopicIntake:
         cursor = queue.cursors[partition]
         if not self._is_polling_ends:
             self._start_polling_ends()
-        rows: list[MessageRange] = []
+        message_ranges: list[MessageRange] = []
         last_batch = None
         while batch := self._topic_access.cached_batch(partition, offset):
-            end = batch.header.end_offset
+            batch_end_offset = batch.header.end_offset
             if batch.records:
-                offsets = range(offset, min(stop_offset, end))
+                offsets = range(offset, min(stop_offset, batch_end_offset))
                 offset, batch_processed_count, room = self._collect_message_ranges(
-                    partition, level, batch, offsets, rows, room
+                    partition, level, batch, offsets, message_ranges, room
                 )
                 processed_count = processed_count + batch_processed_count
                 last_batch = batch
             else:  # The lowest priority accounts for control entries and holes.
-                processed_count += max(0, end - max(offset, cursor[0])) if 0 in level else 0
+                processed_count += (
+                    max(0, batch_end_offset - max(offset, cursor[0])) if 0 in level else 0
+                )
                 self._saw_control_entry |= batch.header.control
-                stop_offset += end - offset - 1  # Any number of holes is one step of the turn.
-                offset = end
-            if offset < end or offset >= stop_offset:
+                stop_offset += (
+                    batch_end_offset - offset - 1
+                )  # Any number of holes is one step of the turn.
+                offset = batch_end_offset
+            if offset < batch_end_offset or offset >= stop_offset:
                 break
         if queue.postponed or (
             queue.config.order == "key"
             and self._topic_access.view.has_cluster_version(VERSION_WITH_POSTPONED_KEYS)
         ):
-            queue.admit_or_postpone(rows, now)
+            queue.admit_or_postpone(message_ranges, now)
         else:
-            for row in rows:
-                queue.admit(row, now)
+            for message_range in message_ranges:
+                queue.admit(message_range, now)
         if last_batch is not None:
             record = last_batch.records[
                 min(offset - last_batch.header.base_offset, len(last_batch.records) - 1)
@@ -653,10 +677,10 @@ class TopicIntake:
         level: range,
         batch: DecodedBatch,
         offsets: range,
-        rows: list[MessageRange],
+        message_ranges: list[MessageRange],
         free_count: int,
     ) -> tuple[int, int, int]:
-        """Turn a batch's records at these offsets into message ranges, and append those to `rows`.
+        """Turn a batch's records at these offsets into message ranges, and append those to `message_ranges`.
 
         Only records of the priority level that pass the filters are taken. Return the next offset, the
         number of records that were taken or filtered out, and the room that is left.
@@ -667,13 +691,15 @@ class TopicIntake:
         cursor = queue.cursors[partition]
         processed_count = 0
         records = batch.records[offsets.start - base_offset : offsets.stop - base_offset]
-        is_plain = queue.may_use_runs and max(cursor) <= offsets.start
-        makes_runs = is_plain and self.cluster_supports_runs and not self.run_ban_count
-        takes_all = makes_runs and free_count > 0 and not filters
-        if takes_all and (
+        can_ignore_keys_and_priorities = queue.may_use_runs and max(cursor) <= offsets.start
+        can_make_runs = (
+            can_ignore_keys_and_priorities and self.cluster_supports_runs and not self.run_ban_count
+        )
+        can_take_all_as_run = can_make_runs and free_count > 0 and not filters
+        if can_take_all_as_run and (
             run := try_make_run(partition, offsets.start, batch, records[:free_count])
         ):
-            append_or_merge_row(rows, run)
+            append_or_merge_range(message_ranges, run)
             return offsets.start + run.run, run.run, free_count - run.run
         for offset, record in enumerate(records, start=offsets.start):
             if free_count <= 0:
@@ -685,12 +711,13 @@ class TopicIntake:
             if filters and not any(
                 passes_filter(record_filter, record) for record_filter in filters
             ):
-                queue.total_increments["filtered"] += 1
+                queue.uncommitted_counter_deltas["filtered"] += 1
                 continue
-            run = try_make_run(partition, offset, batch, [record]) if makes_runs else None
+            run = try_make_run(partition, offset, batch, [record]) if can_make_runs else None
             timestamp_ms = batch.timestamp_ms(record)
-            append_or_merge_row(
-                rows, run or message_from_record(partition, offset, timestamp_ms, record, priority)
+            append_or_merge_range(
+                message_ranges,
+                run or message_from_record(partition, offset, timestamp_ms, record, priority),
             )
             free_count -= 1
         return offsets.start + len(records), processed_count, free_count

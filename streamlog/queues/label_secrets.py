@@ -14,7 +14,10 @@ from streamlog.v1.queue_service_pb2 import DescribeQueueResponse
 _SNS_FILTER_SUFFIX: Final = ".FilterPolicy"
 """The suffix of the labels that hold SNS filter policies. The SQS gateway needs them unredacted."""
 _GATEWAY_PREFIXES: Final = ("tag.", "attribute.", "subscription.", "owner.", "delivered.")
-"""The prefixes of the labels that the SQS gateway reads. A secret-looking name does not hide these."""
+"""The prefixes of the queue labels that the SQS gateway reads.
+
+Such a label's value is not hidden merely because the label's name looks like that of a secret.
+"""
 
 
 def may_alter_queue(view: ClusterView, call: IncomingCall, queue: str) -> bool:

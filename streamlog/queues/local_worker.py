@@ -1,7 +1,7 @@
-"""Lets code at a queue's coordinator work on the queue directly, without calls or a stream.
+"""Lets code at a queue's coordinator lease and settle the queue's messages in process, without gRPC.
 
-The messaging core is such a worker, on behalf of all its consumers. A queue has at most one. Its
-methods raise StreamlogError.
+`streamlog.messaging` uses this `LocalWorker` on behalf of all its consumers. A queue has at most
+one such worker. The worker's methods raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -128,9 +128,9 @@ class LocalWorker(QueueReceiver):
         now = self._workers.current_time()
         if not queue.open_messages.has_deliverable() or queue.next_delivery_ms > now.monotonic_ms:
             return []
-        may_be_early = self.recipients.are_committed
-        if may_be_early and (
-            leases := queue.lease_early(count, _LEASE_OPTIONS, LOCAL_WORKER_ID, now)
+        can_lease_before_commit = self.recipients.are_committed
+        if can_lease_before_commit and (
+            leases := queue.lease_before_commit(count, _LEASE_OPTIONS, LOCAL_WORKER_ID, now)
         ):
             self._request_commit_if_needed()
         else:
@@ -141,18 +141,18 @@ class LocalWorker(QueueReceiver):
 
     async def peek(self, count: int) -> list[ExistingRecords]:
         """Return the records of up to `count` messages that `lease` would take next."""
-        while rows := self._next_message_ranges(count):
+        while message_ranges := self._next_message_ranges(count):
             if record_runs := [
                 existing_records
-                for row_records in await self._topic_access.read_records(rows)
-                for existing_records in row_records
+                for range_records in await self._topic_access.read_records(message_ranges)
+                for existing_records in range_records
             ]:
                 return record_runs
             previous_dropped_count = (
                 self._workers.deliveries.dropped_count
             )  # The records were erased or trimmed.
             await self._workers.deliveries.drop_messages_without_records(
-                [row.partition_id for row in rows]
+                [message_range.partition_id for message_range in message_ranges]
             )
             if self._workers.deliveries.dropped_count == previous_dropped_count:
                 break
@@ -160,21 +160,25 @@ class LocalWorker(QueueReceiver):
         return []
 
     def _next_message_ranges(self, count: int) -> list[MessageRange]:
-        rows = []
+        message_ranges = []
         remaining_bytes = RECEIVE_BYTES_MAX
-        for row in islice(self._dispatcher.open_messages.deliverable_messages(), count):
-            length = min(count, row.length, max(1, remaining_bytes // max(1, row.size_bytes)))
-            rows.append(row.subrange(0, length))
-            count = count - length
-            remaining_bytes = remaining_bytes - length * row.size_bytes
+        for message_range in islice(self._dispatcher.open_messages.deliverable_messages(), count):
+            taken_count = min(
+                count,
+                message_range.length,
+                max(1, remaining_bytes // max(1, message_range.size_bytes)),
+            )
+            message_ranges.append(message_range.subrange(0, taken_count))
+            count = count - taken_count
+            remaining_bytes = remaining_bytes - taken_count * message_range.size_bytes
             if count <= 0 or remaining_bytes <= 0:
                 break
-        return rows
+        return message_ranges
 
     def list_unfinished(
-        self, partition: PartitionId, start: int, count: int
+        self, partition: PartitionId, start_offset: int, count: int
     ) -> list[tuple[MessageRange, DeliveryState, tuple[int, ...]]]:
-        """Describe the first `count` unfinished messages from offset `start` on.
+        """Describe the first `count` unfinished messages from offset `start_offset` on.
 
         The queue must read only one partition. Each message comes with its delivery state. A message
         that the queue has not read yet also comes with the partition's read position, which has an
@@ -182,20 +186,20 @@ class LocalWorker(QueueReceiver):
         """
         open_messages = self._dispatcher.open_messages
         cursor = self._dispatcher.cursors.get(partition, (0,))
-        unread_offsets = range(max(start, min(cursor)), self._known_end(partition))[:count]
+        unread_offsets = range(max(start_offset, min(cursor)), self._known_end(partition))[:count]
         messages_by_offset = {
             offset: (MessageRange(*partition, offset, 0, 0, 0, 0, 0, 1), NEVER_DELIVERED, cursor)
             for offset in unread_offsets
         }
-        rows = (
-            (row.offset, id_)
-            for id_, row in open_messages.messages.items()
-            if row.offset + row.length > start
+        offsets_and_range_ids = (
+            (message_range.offset, id_)
+            for id_, message_range in open_messages.messages.items()
+            if message_range.offset + message_range.length > start_offset
         )
         remaining_count = count
-        for offset, id_ in nsmallest(count, rows):
+        for offset, id_ in nsmallest(count, offsets_and_range_ids):
             row = open_messages.messages[id_]
-            for index in range(max(0, start - offset), row.length)[:remaining_count]:
+            for index in range(max(0, start_offset - offset), row.length)[:remaining_count]:
                 messages_by_offset[offset + index] = (
                     row.subrange(index, 1),
                     open_messages.delivery_of(id_),
@@ -210,14 +214,17 @@ class LocalWorker(QueueReceiver):
             decode_receipts([receipt], self._dispatcher.head.queue_id),
             self._dispatcher.open_messages,
         )
-        if (row := open_messages.row_of(ids.start)) is None:
+        if (range_id := open_messages.row_of(ids.start)) is None:
             return None
         if (
-            delivery := open_messages.delivery_of(row)
+            delivery := open_messages.delivery_of(range_id)
         ).phase != LEASED or delivery.lease != lease_number:
             return None
         return RowLease(
-            ids.start, open_messages.messages[row].subrange(ids.start - row, 1), delivery, True
+            ids.start,
+            open_messages.messages[range_id].subrange(ids.start - range_id, 1),
+            delivery,
+            True,
         )
 
     async def read_leased(self, receipt: bytes) -> DeliveredRun | None:
@@ -238,8 +245,8 @@ class LocalWorker(QueueReceiver):
     @property
     def is_paused(self) -> bool:
         """Whether the queue is suspended or throttled, or has messages that wait for a retry."""
-        is_held = self._dispatcher.next_delivery_ms > self._workers.current_time().monotonic_ms
-        return is_held or bool(self._dispatcher.open_messages.counts[DELAYED])
+        is_throttled = self._dispatcher.next_delivery_ms > self._workers.current_time().monotonic_ms
+        return is_throttled or bool(self._dispatcher.open_messages.counts[DELAYED])
 
     async def lease_by_id(self, ids: Sequence[int]) -> list[DeliveredRun]:
         """Lease the ready messages among these ids, up to about 1 MiB."""
@@ -257,9 +264,9 @@ class LocalWorker(QueueReceiver):
         leases = decode_receipts(receipts, self._dispatcher.head.queue_id)
         if self._workers.inherited_leases.is_unresolved:
             await self._workers.inherited_leases.read_claimed_messages(leases)
-        for ids, number in leases:
+        for ids, lease_number in leases:
             self._dispatcher.take_over_leases(
-                ids, number, _LEASE_OPTIONS, self._workers.current_time()
+                ids, lease_number, _LEASE_OPTIONS, self._workers.current_time()
             )
 
     def settle(
@@ -277,7 +284,7 @@ class LocalWorker(QueueReceiver):
         for ids, lease_number in decode_receipts(receipts, queue.head.queue_id):
             results = queue.settle(ids, lease_number, settlement, now)
             if disposition == pb.DISPOSITION_ACK and pb.SETTLE_RESULT_LEASE_ENDED in results:
-                queue.total_increments["acknowledged"] += queue.drop_messages(ids)
+                queue.uncommitted_counter_deltas["acknowledged"] += queue.drop_messages(ids)
         if disposition != pb.DISPOSITION_ACK:
             queue.process_timers(now)
             self.commits.wake()
@@ -293,17 +300,19 @@ class LocalWorker(QueueReceiver):
         by_phase = self._dispatcher.open_messages.by_phase
         self._intake.wake_readers()
         for partition_id in list(queue.cursors):
-            queue.total_increments["purged"] += queue.skip_to(
+            queue.uncommitted_counter_deltas["purged"] += queue.skip_to(
                 partition_id, self._known_end(partition_id)
             )
-        queue.total_increments["purged"] += queue.drop_rows([*by_phase[READY], *by_phase[DELAYED]])
+        queue.uncommitted_counter_deltas["purged"] += queue.drop_message_ranges(
+            [*by_phase[READY], *by_phase[DELAYED]]
+        )
 
     def first_unfinished(self, partition: PartitionId) -> int:
         """Return the offset below which the queue has finished with every record."""
         offsets = [
-            row.offset
-            for row in self._dispatcher.open_messages.messages.values()
-            if (row.topic_id, row.partition) == partition
+            message_range.offset
+            for message_range in self._dispatcher.open_messages.messages.values()
+            if (message_range.topic_id, message_range.partition) == partition
         ]
         offsets += (
             postponed_range.start
@@ -319,14 +328,19 @@ class LocalWorker(QueueReceiver):
         """
         queue = self._dispatcher
         by_phase = self._dispatcher.open_messages.by_phase
-        rows: list[tuple[MessageRange, tuple[int, ...]]]
-        rows = [
+        ranges_with_cursors: list[tuple[MessageRange, tuple[int, ...]]]
+        ranges_with_cursors = [
             (queue.open_messages.messages[id_], ())
             for id_ in (*by_phase[READY], *by_phase[DELAYED])
         ]
         for partition_id, cursor in queue.cursors.items():
-            if (length := self._known_end(partition_id) - min(cursor)) > 0:
-                rows.append(
-                    (MessageRange(*partition_id, min(cursor), 0, 0, 0, 0, 0, length), cursor)
+            if (unread_offset_count := self._known_end(partition_id) - min(cursor)) > 0:
+                ranges_with_cursors.append(
+                    (
+                        MessageRange(
+                            *partition_id, min(cursor), 0, 0, 0, 0, 0, unread_offset_count
+                        ),
+                        cursor,
+                    )
                 )
-        return rows
+        return ranges_with_cursors

@@ -22,7 +22,11 @@ class WatchedSubject(Enum):
 
 
 Subject = str | int | WatchedSubject
-"""Something to watch. A name stands for that topic's description, and an id for its deletion."""
+"""A piece of cluster metadata that a queue can watch for changes.
+
+A topic name stands for that topic's description, a topic id for whether the topic is deleted, and
+a `WatchedSubject` for the ACLs or for everything.
+"""
 MetadataCallback = Callable[[], None]
 
 _STALE: Final = object()
@@ -57,10 +61,10 @@ class MetadataWatch:
         self._subjects_by_callback[callback] = dict.fromkeys(subjects)
         for subject in self._subjects_by_callback[callback]:
             value = self._read_current_value(subject)
-            entry = self._watched_values.setdefault(subject, _WatchedValue(value))
-            entry.callbacks[callback] = None
-            if entry.last_value is not value:
-                entry.last_value = _STALE
+            watched_value = self._watched_values.setdefault(subject, _WatchedValue(value))
+            watched_value.callbacks[callback] = None
+            if watched_value.last_value is not value:
+                watched_value.last_value = _STALE
 
     def unwatch(self, callback: MetadataCallback) -> None:
         """Stop notifying a callback of any change of the metadata."""
@@ -84,11 +88,14 @@ class MetadataWatch:
                 WatchedSubject.EVERYTHING,
             )
         for subject in filter(self._watched_values.__contains__, subjects):
-            entry = self._watched_values[subject]
-            previous_value = entry.last_value
-            entry.last_value = self._read_current_value(subject)
-            if previous_value is not entry.last_value and previous_value != entry.last_value:
-                due_callbacks |= entry.callbacks
+            watched_value = self._watched_values[subject]
+            previous_value = watched_value.last_value
+            watched_value.last_value = self._read_current_value(subject)
+            if (
+                previous_value is not watched_value.last_value
+                and previous_value != watched_value.last_value
+            ):
+                due_callbacks |= watched_value.callbacks
         for callback in due_callbacks:
             callback()
 

@@ -32,7 +32,7 @@ from streamlog.queues.v1.leader_service_pb2 import (
 
 READ_BYTES: Final = 128 << 10
 OWN_TRANSACTION_WAIT_S: Final = 1.0
-"""How long a read of a log's bounds waits for a transaction that a node runs itself."""
+"""How long a request for a log's end offset waits for a transaction of `streamlog.messaging` to end."""
 _ALREADY_STORED_REASONS: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
@@ -44,10 +44,10 @@ class PartitionServer:
 
     def __init__(self, data: DataPlane) -> None:
         self._data_plane = data
-        calls = data.leader_calls
-        calls.register("Read", ReadRequest, self._serve_read)
-        calls.register("Append", AppendRequest, self._serve_append)
-        calls.register("Trim", TrimRequest, _serve_trim)
+        leader_calls = data.leader_calls
+        leader_calls.register("Read", ReadRequest, self._serve_read)
+        leader_calls.register("Append", AppendRequest, self._serve_append)
+        leader_calls.register("Trim", TrimRequest, _serve_trim)
 
     async def _serve_read(self, partition: LocalPartition, request: ReadRequest) -> ReadResponse:
         epoch = recovery_epoch_of(partition.group.term)
@@ -99,8 +99,8 @@ class PartitionServer:
         except StreamlogError as error:
             if error.reason not in _ALREADY_STORED_REASONS or sequence is not None:
                 raise
-            is_other_part = error.reason is Reason.DUPLICATE_SEQUENCE
-            if is_other_part and not _describe_last_batch(partition, request).record_count:
+            is_duplicate_sequence = error.reason is Reason.DUPLICATE_SEQUENCE
+            if is_duplicate_sequence and not _describe_last_batch(partition, request).record_count:
                 raise leader_unavailable_error(
                     "the size of the earlier batch is no longer known"
                 ) from None
@@ -141,21 +141,25 @@ async def _serve_trim(partition: LocalPartition, request: TrimRequest) -> ReadRe
     return ReadResponse(start=await partition.trim(Offset(request.before), is_exact=True))
 
 
-def recovery_cuts(terms: Sequence[tuple[Term, int]], epochs: int, start: int) -> list[int]:
+def recovery_cuts(
+    term_start_offsets: Sequence[tuple[Term, int]], epochs: int, start: int
+) -> list[int]:
     """Return, for each forced recovery of a partition, the offset at which it truncated the log.
 
-    Where that offset is no longer known, an earlier one is returned. `terms` has the first offset of
+    Where that offset is no longer known, an earlier one is returned. `term_start_offsets` has the first offset of
     each term that the Raft log remembers. The history of a cleaned partition begins before them, at
     `start`, and a cut may lie anywhere in it.
     """
     cut_offsets = []
     for epoch in range(epochs):
         later_term_offsets = [
-            first_offset for term, first_offset in terms if recovery_epoch_of(term) > epoch
+            first_offset
+            for term, first_offset in term_start_offsets
+            if recovery_epoch_of(term) > epoch
         ]
         cut_offsets.append(
             later_term_offsets[0]
-            if 0 < len(later_term_offsets) < len(terms)
+            if 0 < len(later_term_offsets) < len(term_start_offsets)
             else min([start, *later_term_offsets[:1]])
         )
     return cut_offsets
@@ -192,10 +196,11 @@ async def _wait_for_own_transactions(partition: LocalPartition, end: Offset) -> 
     def is_free() -> bool:
         blocking_offset = partition.open_transaction_offset
         oldest_transaction = partition.transactions.table().oldest
-        is_own = oldest_transaction is None or oldest_transaction.transactional_id.startswith(
-            NODE_TRANSACTIONAL_ID_PREFIX
+        is_node_transaction = (
+            oldest_transaction is None
+            or oldest_transaction.transactional_id.startswith(NODE_TRANSACTIONAL_ID_PREFIX)
         )
-        return blocking_offset is None or blocking_offset >= end or not is_own
+        return blocking_offset is None or blocking_offset >= end or not is_node_transaction
 
     with suppress(TimeoutError):
         async with asyncio.timeout(OWN_TRANSACTION_WAIT_S):
@@ -212,14 +217,18 @@ async def _wait_until_readable(partition: LocalPartition, request: ReadRequest) 
         )
 
     def has_news() -> bool:
-        is_news = request.HasField("known_start") and partition.start > request.known_start
-        return is_readable() or (is_news and partition.group.is_established_leader)
+        has_start_advanced = (
+            request.HasField("known_start") and partition.start > request.known_start
+        )
+        return is_readable() or (has_start_advanced and partition.group.is_established_leader)
 
     await _wait_while_leading(partition, has_news)
     return is_readable()
 
 
-async def _wait_while_leading(partition: LocalPartition, is_met: Callable[[], bool]) -> None:
+async def _wait_while_leading(
+    partition: LocalPartition, is_condition_met: Callable[[], bool]
+) -> None:
     wakeup = Wakeup()
 
     def wake(_: LocalPartition) -> None:
@@ -228,7 +237,7 @@ async def _wait_while_leading(partition: LocalPartition, is_met: Callable[[], bo
     partition.watch(wake)
     try:
         while partition.is_leader:
-            if is_met():
+            if is_condition_met():
                 return
             await wakeup.wait()
     finally:

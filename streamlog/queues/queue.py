@@ -1,9 +1,11 @@
-"""Runs one queue at its coordinator, in rounds that make decisions and then commit them.
+"""Runs one queue at its coordinator, in a main loop that changes its state and commits the changes.
 
-Invariant: a caller learns of a decision only after the change that contains it is committed, except
-for a lease that a committed reservation covers. If a change fails, the `RunningQueue` ends, and a new one
-starts from the committed state.
+Each pass of that loop is called a "round". It processes timers, leases messages to waiting workers,
+and commits if a commit is due.
 
+Invariant: a caller learns of a change only after it is committed, except for a lease that a
+committed reservation covers. If a commit fails, the `RunningQueue` ends, and a new one starts from
+the committed state.
 Invariant: a queue that has ended is in no reference cycle. The garbage collector would free it only
 once the heap has doubled (`streamlog.adapters.garbage_collection`).
 """
@@ -93,7 +95,8 @@ class RunningQueue:
             queue, intake, self._dead_letters, topic_access.view
         )
         self._read_event: asyncio.Event | None = None
-        """An event that is set by the next read. It exists only while a call may be waiting for that."""
+        """An event that is set when the queue next reads from its topics, or None if no call waits for that.
+        """
         self._is_deleted = False
         self._logged_breaker_until_ms = -inf
         self.name = stored.head.name
@@ -182,7 +185,7 @@ class RunningQueue:
 
     def acknowledge(self, ids: Iterable[range]) -> None:
         """Acknowledge messages by id, whichever worker has them now. The caller commits the change."""
-        self._dispatcher.total_increments["acknowledged"] += sum(
+        self._dispatcher.uncommitted_counter_deltas["acknowledged"] += sum(
             map(self._dispatcher.drop_messages, ids)
         )
 
@@ -209,9 +212,11 @@ class RunningQueue:
                 self._intake.run_ban_count -= 1
         if self._dispatcher.definition is not old_definition:
             raise leader_unavailable_error(f"queue {self.name} was altered meanwhile")
-        is_taken_over = request.take_ownership or changes_owner(old_definition, new_definition)
+        caller_becomes_owner = request.take_ownership or changes_owner(
+            old_definition, new_definition
+        )
         self._dispatcher.redefine(
-            new_definition, caller if is_taken_over else self._dispatcher.owner
+            new_definition, caller if caller_becomes_owner else self._dispatcher.owner
         )
         self.sync_with_metadata()
         for partition, end_offset in end_offsets.items():
@@ -226,18 +231,22 @@ class RunningQueue:
         return await peek_oldest(self._dispatcher, self._topic_access, topics, request.max_messages)
 
     async def purge(self, _: pb.PurgeQueueRequest) -> pb.PurgeQueueResponse:
-        """Drop the open messages and skip to the current end of each topic."""
+        """Drop all of the queue's unfinished messages, and skip to the current end of each of its topics."""
         queue = self._dispatcher
-        ends = await partition_ends(self._topic_access, self.topics)
+        end_offsets = await partition_ends(self._topic_access, self.topics)
         self._intake.wake_readers()
         for partition in list(queue.cursors):
-            queue.total_increments["purged"] += queue.skip_to(partition, ends.get(partition, 0))
-        queue.total_increments["purged"] += queue.drop_rows(queue.open_messages.messages)
+            queue.uncommitted_counter_deltas["purged"] += queue.skip_to(
+                partition, end_offsets.get(partition, 0)
+            )
+        queue.uncommitted_counter_deltas["purged"] += queue.drop_message_ranges(
+            queue.open_messages.messages
+        )
         await self._commits.wait_for_commit()
         return pb.PurgeQueueResponse()
 
     async def seek(self, request: pb.SeekQueueRequest) -> pb.SeekQueueResponse:
-        """Restart the queue at a time, and wait for the commit."""
+        """Move the queue's read positions to the offsets at the request's timestamp, and wait for the commit."""
         topics = self.topics
         bounds_by_partition = await partition_bounds(
             self._topic_access, topics, request.timestamp_ms
@@ -351,8 +360,10 @@ class RunningQueue:
 
     def _next_timer_ms(self) -> float:
         queue = self._dispatcher
-        throttled_ms = queue.next_delivery_ms if self.workers.receivers.can_serve_any() else inf
-        return min(queue.open_messages.next_timer_ms(), throttled_ms)
+        next_allowed_delivery_ms = (
+            queue.next_delivery_ms if self.workers.receivers.can_serve_any() else inf
+        )
+        return min(queue.open_messages.next_timer_ms(), next_allowed_delivery_ms)
 
     def _on_read(self) -> None:
         self.workers.offer_messages()

@@ -35,7 +35,7 @@ class QueueSubsystem:
     ) -> None:
         node_id = settings.current.node_id
         view = cluster.view
-        calls = data.leader_calls
+        leader_calls = data.leader_calls
         self.partition_server = PartitionServer(data)
         self.topic_access = topic_access = TopicAccess(data, cluster)
         self.evict_topic = topic_access.evict_topic
@@ -43,12 +43,12 @@ class QueueSubsystem:
             settings, cluster, host, codec, clock, topic_access, ports.random
         )
         self.service = QueueService(
-            node_id, view, calls, data.partitions, self.coordinators, ports.random
+            node_id, view, leader_calls, data.partitions, self.coordinators, ports.random
         )
-        self.stream_groups = StreamGroupCalls(view, calls, self.coordinators)
-        data.retention.gather_holds = RetentionHolds(view, calls).gather
+        self.stream_groups = StreamGroupCalls(view, leader_calls, self.coordinators)
+        data.retention.gather_holds = RetentionHolds(view, leader_calls).gather
         self.schedules = ScheduleCoordinators(settings, cluster, host, codec, clock, topic_access)
-        self.schedule_service = ScheduleService(view, calls, self.schedules, topic_access)
+        self.schedule_service = ScheduleService(view, leader_calls, self.schedules, topic_access)
 
     def services(self, handlers: HandlerFactory) -> list[Service]:
         """Return QueueService and ScheduleService for the listeners."""

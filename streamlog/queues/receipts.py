@@ -16,7 +16,7 @@ from streamlog.queues.core.definition import check_range
 from streamlog.queues.core.dispatcher import QueueDispatcher
 from streamlog.v1 import queue_service_pb2 as pb
 
-_RECEIPT: Final = struct.Struct(">QQQ")
+_RECEIPT_STRUCT: Final = struct.Struct(">QQQ")
 FOREIGN_MESSAGE_ID: Final = -1
 """The message id that is decoded from another queue's receipt. No message has this id."""
 
@@ -24,9 +24,9 @@ LeasedRange = tuple[range, int]
 """The ids of consecutive messages, and the number of their lease."""
 
 
-def encode_receipts(queue_id: int, ids: range, lease: int) -> list[bytes]:
+def encode_receipts(queue_id: int, ids: range, lease_number: int) -> list[bytes]:
     """Return the receipt of each message in a lease, by which a worker later settles the message."""
-    return list(map(_RECEIPT.pack, repeat(queue_id), ids, repeat(lease)))
+    return list(map(_RECEIPT_STRUCT.pack, repeat(queue_id), ids, repeat(lease_number)))
 
 
 def message_key_of(receipt: bytes) -> bytes:
@@ -39,26 +39,30 @@ def decode_receipts(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased
 
     Raises INVALID_REQUEST for a malformed receipt.
     """
-    if not {*map(len, receipts)} <= {_RECEIPT.size}:
-        malformed_receipt = next(receipt for receipt in receipts if len(receipt) != _RECEIPT.size)
+    if not {*map(len, receipts)} <= {_RECEIPT_STRUCT.size}:
+        malformed_receipt = next(
+            receipt for receipt in receipts if len(receipt) != _RECEIPT_STRUCT.size
+        )
         error_message = (
             f"the receipt {malformed_receipt[:32]!r} was not issued by Receive or Consume"
         )
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     leased_ranges: list[LeasedRange] = []
-    first_id = end_id = last_lease = FOREIGN_MESSAGE_ID
-    for queue_id, id_, lease in _RECEIPT.iter_unpack(b"".join(receipts)):
-        if id_ == end_id and lease == last_lease and queue_id == own_queue_id:
+    first_id = end_id = last_lease_number = FOREIGN_MESSAGE_ID
+    for queue_id, message_id, lease_number in _RECEIPT_STRUCT.iter_unpack(b"".join(receipts)):
+        if message_id == end_id and lease_number == last_lease_number and queue_id == own_queue_id:
             end_id += 1
             continue
         if first_id < end_id:
-            leased_ranges.append((range(first_id, end_id), last_lease))
-        first_id, last_lease = (
-            (id_, lease) if queue_id == own_queue_id else (FOREIGN_MESSAGE_ID, FOREIGN_MESSAGE_ID)
+            leased_ranges.append((range(first_id, end_id), last_lease_number))
+        first_id, last_lease_number = (
+            (message_id, lease_number)
+            if queue_id == own_queue_id
+            else (FOREIGN_MESSAGE_ID, FOREIGN_MESSAGE_ID)
         )
         end_id = first_id + 1
     return (
-        [*leased_ranges, (range(first_id, end_id), last_lease)]
+        [*leased_ranges, (range(first_id, end_id), last_lease_number)]
         if first_id < end_id
         else leased_ranges
     )

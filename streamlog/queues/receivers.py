@@ -10,9 +10,12 @@ from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.queues.core.dispatcher import ClockReading, QueueDispatcher, RowLease
 from streamlog.queues.core.open_messages import LeaseOptions, PartitionFilter
 
-ROUND_MESSAGES: Final = 10_000
+LEASED_MESSAGES_PER_PASS_MAX: Final = 10_000
 ROUND_ROWS: Final = 2_000
-"""A round serves no further receivers once it has leased this many messages, or rows."""
+"""The number of leased message ranges after which one pass of a queue's loop serves no more workers.
+
+The pass also stops once it has leased LEASED_MESSAGES_PER_PASS_MAX messages.
+"""
 
 
 class QueueReceiver(ABC):
@@ -21,7 +24,7 @@ class QueueReceiver(ABC):
     credit = 0
     """The number of messages that the receiver accepts."""
     consumer_id = 0
-    """The id of its stream, or 0 for a call."""
+    """The id of this receiver's Consume stream, or 0 if the receiver is a single Receive call."""
     lease_ms: int | None = None
     """The length of its leases, or None for the queue's setting."""
     partitions: PartitionFilter = None
@@ -30,8 +33,8 @@ class QueueReceiver(ABC):
     def lease_options(self, queue: QueueDispatcher) -> LeaseOptions:
         """Return the options with which the receiver leases messages from this queue."""
         lease_ms = queue.config.lease_ms if self.lease_ms is None else self.lease_ms
-        session = self.consumer_id if self.has_session_leases else 0
-        return LeaseOptions(lease_ms, self.partitions, self.several_per_key, session)
+        stream_id = self.consumer_id if self.has_session_leases else 0
+        return LeaseOptions(lease_ms, self.partitions, self.several_per_key, stream_id)
 
     def abandon(self) -> None:  # noqa: B027 - a call is never abandoned
         """End the stream, because its worker has opened another one."""
@@ -45,11 +48,11 @@ class QueueReceiver(ABC):
 
 
 class ServeResult(NamedTuple):
-    """The result of one round of serving a queue's receivers."""
+    """The result of one pass of leasing a queue's messages to its waiting workers."""
 
     has_leased: bool
     has_more: bool
-    """Whether the round stopped at its limit, so that another round must follow."""
+    """Whether the pass stopped at its limit on leased messages, so that another pass must follow."""
 
 
 class WaitingReceivers:
@@ -59,10 +62,13 @@ class WaitingReceivers:
         self._dispatcher = dispatcher
         self.waiting: dict[QueueReceiver, None] = {}
         self._wanting_immediate_answer: dict[QueueReceiver, None] = {}
-        """The waiting receivers that want an answer from the next round, even an empty one."""
+        """The receivers that do not long-poll: the queue's next pass answers them, even without messages."""
 
     def join(self, receiver: QueueReceiver, *, waits: bool = True) -> None:
-        """Add a receiver at the end, unless it is already waiting."""
+        """Add a worker to the end of the queue's waiting receivers, unless it is already waiting.
+
+        If `waits` is False, the next pass of the queue's loop answers it even if there are no messages.
+        """
         self.waiting[receiver] = None
         if not waits:
             self._wanting_immediate_answer[receiver] = None
@@ -74,16 +80,18 @@ class WaitingReceivers:
 
     def can_serve_any(self) -> bool:
         """Return whether a message is deliverable from a partition that a waiting receiver accepts."""
-        has_offers = self._dispatcher.open_messages.has_deliverable
-        return has_offers() and any(has_offers(receiver.partitions) for receiver in self.waiting)
+        has_deliverable = self._dispatcher.open_messages.has_deliverable
+        return has_deliverable() and any(
+            has_deliverable(receiver.partitions) for receiver in self.waiting
+        )
 
     def serve(self, now: ClockReading) -> ServeResult:
         """Lease messages to the waiting receivers in order, up to the limits of one round."""
         queue = self._dispatcher
         message_count = 0
-        row_count = 0
+        leased_range_count = 0
         for receiver in list(self.waiting) if queue.open_messages.has_deliverable() else ():
-            if message_count >= ROUND_MESSAGES or row_count >= ROUND_ROWS:
+            if message_count >= LEASED_MESSAGES_PER_PASS_MAX or leased_range_count >= ROUND_ROWS:
                 return ServeResult(has_leased=True, has_more=True)
             if (
                 not queue.open_messages.has_deliverable()
@@ -95,11 +103,11 @@ class WaitingReceivers:
                 leases = queue.lease(min(receiver.credit, RECEIVE_MESSAGES_MAX), lease_options, now)
                 self._give_leases(receiver, leases, lease_options, now)
                 message_count += sum([lease.message.length for lease in leases])
-                row_count += len(leases)
+                leased_range_count += len(leases)
         for receiver in list(self._wanting_immediate_answer):
             self.leave(receiver)
             receiver.accept_leases((), receiver.lease_options(queue).lease_ms, now.monotonic_ms)
-        return ServeResult(has_leased=row_count > 0, has_more=False)
+        return ServeResult(has_leased=leased_range_count > 0, has_more=False)
 
     def serve_before_commit(self, now: ClockReading) -> None:
         """Lease reserved messages to the waiting streams in order, without waiting for a commit.
@@ -108,19 +116,21 @@ class WaitingReceivers:
         """
         queue = self._dispatcher
         while self.waiting and queue.open_messages.has_deliverable():
-            lessee = (receiver := next(iter(self.waiting))).lease_options(queue)
+            lease_options = (receiver := next(iter(self.waiting))).lease_options(queue)
             count = min(receiver.credit, RECEIVE_MESSAGES_MAX)
-            if not (leases := queue.lease_early(count, lessee, receiver.consumer_id, now)):
+            if not (
+                leases := queue.lease_before_commit(count, lease_options, receiver.consumer_id, now)
+            ):
                 return
-            self._give_leases(receiver, leases, lessee, now)
+            self._give_leases(receiver, leases, lease_options, now)
 
     def _give_leases(
         self,
         receiver: QueueReceiver,
         leases: list[RowLease],
-        lessee: LeaseOptions,
+        lease_options: LeaseOptions,
         now: ClockReading,
     ) -> None:
         if leases:
             self.leave(receiver)
-            receiver.accept_leases(leases, lessee.lease_ms, now.monotonic_ms)
+            receiver.accept_leases(leases, lease_options.lease_ms, now.monotonic_ms)

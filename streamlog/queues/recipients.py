@@ -18,9 +18,15 @@ from streamlog.queues.intake import TopicIntake
 from streamlog.queues.workers import QueueWorkers
 
 RECIPIENT_GRACE_MS: Final = 3_000
-"""How long the next coordinator keeps the local worker's leases. It exceeds a reservation's window."""
+"""How long a new coordinator waits for nodes to reclaim messages that the former one delivered.
+
+The leases of the `LocalWorker` stay valid for that long. It exceeds RESERVATION_WINDOW_MS.
+"""
 _UNKNOWN_RECIPIENT: Final = 0
-"""A placeholder for the recipients of a coordinator that has not listed them. It never reports."""
+"""A fake node id for when the former coordinator stored no list of the nodes that hold its messages.
+
+This id never reports its messages, so the new coordinator waits for the whole grace period.
+"""
 
 
 class RecipientNodes:
@@ -37,13 +43,13 @@ class RecipientNodes:
         self._intake = intake
         self._links: set[tuple[int, int]] = set()
         self._revision_of_newest_link = 0
-        """The revision that lists the newest link."""
+        """The revision of the queue's state whose commit lists the node of the most recently added link."""
         self._awaited_members: set[int] = set()
         self._grace_timer: asyncio.TimerHandle | None = None
         if workers.may_have_inherited_leases:
-            is_listed = queue.head.HasField("recipients")
+            has_recipient_list = queue.head.HasField("recipients")
             self._awaited_members = (
-                set(queue.head.recipients.members) if is_listed else {_UNKNOWN_RECIPIENT}
+                set(queue.head.recipients.members) if has_recipient_list else {_UNKNOWN_RECIPIENT}
             )
             wait_s = RECIPIENT_GRACE_MS / 1_000 if self._awaited_members else 0
             self._grace_timer = asyncio.get_running_loop().call_later(wait_s, self._stop_waiting)
@@ -66,20 +72,20 @@ class RecipientNodes:
             self._revision_of_newest_link = self._workers.commits.next_revision
             self._store_member_list()
 
-    def remove(self, member: int, link: int) -> None:
+    def remove(self, member_id: int, link_id: int) -> None:
         """Record that a node's link to the queue no longer has unsettled messages."""
-        if (member, link) in self._links:
-            self._links.remove((member, link))
+        if (member_id, link_id) in self._links:
+            self._links.remove((member_id, link_id))
             self._store_member_list()
             self._workers.commits.request_commit()
 
-    def on_node_reported(self, member: int) -> None:
+    def on_node_reported(self, member_id: int) -> None:
         """Record that a node has claimed all messages that it got from the former coordinator.
 
         The node ignores that coordinator from then on.
         """
-        if member in self._awaited_members:
-            self._awaited_members.remove(member)
+        if member_id in self._awaited_members:
+            self._awaited_members.remove(member_id)
             if not self._awaited_members:
                 self._stop_waiting()
 

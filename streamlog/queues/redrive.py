@@ -30,7 +30,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
 RANGES_MAX: Final = 10_000
-"""The most ranges of resolved offsets that one queue stores."""
+"""The most separate offset ranges in which one queue records its redriven or purged dead letters."""
 LOADS_MAX: Final = 16
 """The most reads of the dead-letter topic for one call. Further dead letters wait for the next call."""
 
@@ -72,17 +72,19 @@ class DeadLetterResolver:
             queue.set_resolved_dead_letters(
                 partition_id, ResolvedOffsets(tuple(surviving_bounds), len(cut_offsets))
             )
-            queue.total_increments["deleted"] += queue.truncate_partition(
+            queue.uncommitted_counter_deltas["deleted"] += queue.truncate_partition(
                 partition_id, cut_offsets[epoch]
             )
 
     async def describe(self) -> pb.ResolvedDeadLetters:
         """Return the offsets of the redriven or purged dead letters. Raises StreamlogError."""
-        if not (name := self._dispatcher.config.dead_letter_topic):
+        if not (topic_name := self._dispatcher.config.dead_letter_topic):
             return pb.ResolvedDeadLetters()
-        if (topic := self._topic_access.view.topic(name)) is None:
-            raise StreamlogError(Reason.UNKNOWN_TOPIC, f"dead.letter.topic {name!r} does not exist")
-        response = pb.ResolvedDeadLetters(topic=name, topic_id=topic.topic_id)
+        if (topic := self._topic_access.view.topic(topic_name)) is None:
+            raise StreamlogError(
+                Reason.UNKNOWN_TOPIC, f"dead.letter.topic {topic_name!r} does not exist"
+            )
+        response = pb.ResolvedDeadLetters(topic=topic_name, topic_id=topic.topic_id)
         for partition_id in (
             (topic.topic_id, partition_index) for partition_index in range(len(topic.partitions))
         ):
@@ -110,12 +112,14 @@ class DeadLetterResolver:
         offset_ranges.add(bounds, 0, start_offset)
         response = pb.ResolveDeadLettersResponse()
         now = self._now()
-        for letter, message in zip(request.letters, messages, strict=False):
-            first_offset = letter.offset - letter.others_before
-            end_offset = letter.offset + 1
-            if message is not None and not offset_ranges.contains(bounds, letter.offset):
-                is_apart = first_offset and not offset_ranges.contains(bounds, first_offset - 1)
-                if is_apart and len(bounds) >= bound_count_limit:
+        for dead_letter, message in zip(request.letters, messages, strict=False):
+            first_offset = dead_letter.offset - dead_letter.others_before
+            end_offset = dead_letter.offset + 1
+            if message is not None and not offset_ranges.contains(bounds, dead_letter.offset):
+                starts_new_range = first_offset and not offset_ranges.contains(
+                    bounds, first_offset - 1
+                )
+                if starts_new_range and len(bounds) >= bound_count_limit:
                     refusal = self._too_many_ranges_error()
                     break
                 if request.redrive:
@@ -123,7 +127,7 @@ class DeadLetterResolver:
                         refusal = self._queue_full_error()
                         break
                     queue.admit(message, now)
-                    queue.total_increments["redriven"] += 1
+                    queue.uncommitted_counter_deltas["redriven"] += 1
                 offset_ranges.add(bounds, first_offset, end_offset)
                 response.resolved += 1
             response.taken += 1

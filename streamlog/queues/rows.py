@@ -1,4 +1,4 @@
-"""Builds the rows of a queue from records: single messages, and runs of similar ones."""
+"""Turns records into a queue's `MessageRange` values: single messages, and runs of similar ones."""
 
 from __future__ import annotations
 
@@ -44,20 +44,22 @@ def try_make_run(
     )
 
 
-def append_or_merge_row(rows: list[MessageRange], row: MessageRange) -> None:
-    """Append a range of messages to `rows`, or merge it into the last range if it continues that."""
+def append_or_merge_range(message_ranges: list[MessageRange], new_range: MessageRange) -> None:
+    """Append a range of messages to `message_ranges`, or merge it into the last range if it continues that."""
     if (
-        row.run
-        and rows
-        and (last_row := rows[-1]).run
-        and last_row.offset + last_row.run == row.offset
+        new_range.run
+        and message_ranges
+        and (last_range := message_ranges[-1]).run
+        and last_range.offset + last_range.run == new_range.offset
     ):
-        smaller_bytes, larger_bytes = sorted((last_row.size_bytes, row.size_bytes))
-        is_close = abs(row.timestamp_ms - last_row.timestamp_ms) <= RUN_SPAN_MS
-        if is_close and larger_bytes <= 2 * smaller_bytes + RUN_SIZE_MARGIN_BYTES:
-            rows[-1] = last_row._replace(size_bytes=larger_bytes, run=last_row.run + row.run)
+        smaller_bytes, larger_bytes = sorted((last_range.size_bytes, new_range.size_bytes))
+        is_close_in_time = abs(new_range.timestamp_ms - last_range.timestamp_ms) <= RUN_SPAN_MS
+        if is_close_in_time and larger_bytes <= 2 * smaller_bytes + RUN_SIZE_MARGIN_BYTES:
+            message_ranges[-1] = last_range._replace(
+                size_bytes=larger_bytes, run=last_range.run + new_range.run
+            )
             return
-    rows.append(row)
+    message_ranges.append(new_range)
 
 
 def message_from_record(
@@ -106,13 +108,19 @@ def drop_messages_missing_records(
 
     The ids must lie within one of the queue's message ranges.
     """
-    is_cleaned = False
-    if (row := queue.open_messages.row_of(ids.start)) is not None:
-        message = queue.open_messages.messages[row]
-        batch = topic_access.cached_batch(message.partition_id, message.offset + ids.start - row)
-        is_cleaned = batch is not None and not batch.records  # Retention leaves no holes.
+    was_removed_by_cleaner = False
+    if (range_id := queue.open_messages.row_of(ids.start)) is not None:
+        message = queue.open_messages.messages[range_id]
+        batch = topic_access.cached_batch(
+            message.partition_id, message.offset + ids.start - range_id
+        )
+        was_removed_by_cleaner = (
+            batch is not None and not batch.records
+        )  # Retention leaves no holes.
     count = queue.drop_messages(ids)
-    queue.total_increments.update(deleted=count, cleaned=count if is_cleaned else 0)
+    queue.uncommitted_counter_deltas.update(
+        deleted=count, cleaned=count if was_removed_by_cleaner else 0
+    )
     return count
 
 
@@ -153,22 +161,22 @@ async def split_some_runs(queue: QueueDispatcher, topic_access: TopicAccess) -> 
 
     This reads their records again. Raises StreamlogError.
     """
-    rows = {}
+    runs_by_id = {}
     remaining_count = STEP_MESSAGES
     for id_ in queue.open_messages.runs:
-        rows[id_] = queue.open_messages.messages[id_]
-        if (remaining_count := remaining_count - rows[id_].length) <= 0:
+        runs_by_id[id_] = queue.open_messages.messages[id_]
+        if (remaining_count := remaining_count - runs_by_id[id_].length) <= 0:
             break
-    records_per_range = await topic_access.read_records(list(rows.values()))
-    for (first_id, run), record_runs in zip(rows.items(), records_per_range, strict=True):
+    records_per_range = await topic_access.read_records(list(runs_by_id.values()))
+    for (first_id, run), record_runs in zip(runs_by_id.items(), records_per_range, strict=True):
         records_by_index = dict(enumerate_records(record_runs))
         for index in range(run.length):
             id_ = first_id + index
             if (
-                row_id := queue.open_messages.row_of(id_)
-            ) is None or not queue.open_messages.messages[row_id].run:
+                range_id := queue.open_messages.row_of(id_)
+            ) is None or not queue.open_messages.messages[range_id].run:
                 continue
-            queue.open_messages.split_out_range(row_id, id_, 1)
+            queue.open_messages.split_out_range(range_id, id_, 1)
             message = queue.open_messages.messages[id_]._replace(run=0)
             if index in records_by_index:
                 record, timestamp_ms = records_by_index[index]

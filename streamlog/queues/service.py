@@ -60,7 +60,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 SERVICE: Final = "streamlog.v1.QueueService"
 CACHED_QUEUES_MAX: Final = 10_000
 """The most queues whose topics a node caches."""
-LISTED_AT_ONCE: Final = 100
+QUEUES_LISTED_PER_LOOP_TURN: Final = 100
 """ListQueues describes this many queues in each turn of the event loop."""
 START_TIMEOUT_S: Final = 10.0
 """How long a Consume stream may take to send its first request."""
@@ -79,7 +79,7 @@ class _QueueMethod(NamedTuple):
     """The function that answers the call. It is None for CreateQueue, which has no queue yet."""
     reads_topics: bool = False
     sets_definition: bool = False
-    """Whether the method sets the definition, and so may make its caller the owner."""
+    """Whether the method sets the queue's definition, and so may make its caller the queue's owner."""
 
 
 _METHODS: Final = {
@@ -116,7 +116,10 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
     """Forwards calls to each queue's coordinator, and answers those forwarded to this node."""
 
     check_unowned: Callable[[str], None]
-    """A function that refuses a queue which the messaging core manages. The core sets it at start-up."""
+    """A function that raises an error if the named queue is managed by `streamlog.messaging`.
+
+    That package sets this attribute at start-up.
+    """
 
     def __init__(
         self,
@@ -132,8 +135,8 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         self._random = random
         self._routing = CoordinatorRouting(coordinators, partitions, "queue", check_queue_name)
         self._topics_cache: dict[str, Sequence[str]] = {}
-        for name, method in _METHODS.items():
-            calls.register(name, Forwarded, partial(self._answer_forwarded, method))
+        for method_name, method in _METHODS.items():
+            calls.register(method_name, Forwarded, partial(self._answer_forwarded, method))
         calls.register("ListQueues", pb.ListQueuesRequest, self._answer_list_queues)
         calls.register("Holds", HoldsRequest, self._answer_retention_holds)
 
@@ -145,24 +148,28 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
 
     # At the node that took the call.
 
-    async def forward(self, name: str, call: IncomingCall, data: bytes) -> bytes:
+    async def forward(self, method_name: str, call: IncomingCall, data: bytes) -> bytes:
         """Forward a client's call to the queue's coordinator, and return the serialized response.
 
         The caller's permissions on the queue's topics are checked here, once the coordinator has named
         those. The permission on the queue itself must already have been checked.
         """
-        request: Any = parse(_METHODS[name].request, data)
-        check_queue_name(queue := request.queue)
-        is_new = name == "CreateQueue" and not self._view.topic(queue)
-        if is_new or name in ("AlterQueue", "DeleteQueue", "SeekQueue"):
-            self.check_unowned(queue)
-        coordinator_partition = await self._partition_of(queue)
-        if name == "SeekQueue":
+        request: Any = parse(_METHODS[method_name].request, data)
+        check_queue_name(queue_name := request.queue)
+        creates_queue_without_topic = method_name == "CreateQueue" and not self._view.topic(
+            queue_name
+        )
+        if creates_queue_without_topic or method_name in ("AlterQueue", "DeleteQueue", "SeekQueue"):
+            self.check_unowned(queue_name)
+        coordinator_partition = await self._partition_of(queue_name)
+        if method_name == "SeekQueue":
             require_cluster_version(self._view, "seeks of queues", VERSION_WITH_STREAMS)
-        cached_topics = self._topics_cache.get(queue, ()) if _METHODS[name].reads_topics else ()
+        cached_topics = (
+            self._topics_cache.get(queue_name, ()) if _METHODS[method_name].reads_topics else ()
+        )
         topics = list(filter(call.permit.allows, cached_topics))
         owner = owner_of(call)
-        if owner is not None and not _METHODS[name].sets_definition:
+        if owner is not None and not _METHODS[method_name].sets_definition:
             owner.ClearField("given_roles")  # A user can have hundreds.
         permissions: Sequence[Permission] = ()
         while True:
@@ -171,10 +178,10 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
             )
             try:
                 answer = await self._call_coordinator(
-                    coordinator_partition, name, forwarded_request, ForwardedAnswer
+                    coordinator_partition, method_name, forwarded_request, ForwardedAnswer
                 )
             except StreamlogError as error:
-                raise _with_queue_name(queue, error) from None
+                raise _with_queue_name(queue_name, error) from None
             if answer.permissions and isinstance(call.permit, UserPermit):
                 for permission in (permissions := answer.permissions):
                     required_permission = RequiredPermission(
@@ -186,26 +193,28 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
             try:  # A permission may have been revoked during a long poll.
                 for topic in topics:
                     call.permit.require(topic)
-                if name == "Receive" and isinstance(call.permit, UserPermit):
+                if method_name == "Receive" and isinstance(call.permit, UserPermit):
                     call.permit.recheck_permissions()
             except StreamlogError:
-                if name == "Receive":
+                if method_name == "Receive":
                     await self._release_messages(
-                        coordinator_partition, queue, topics, answer.response
+                        coordinator_partition, queue_name, topics, answer.response
                     )
                 raise
             if not answer.topics:
-                if name == "DescribeQueue" and not may_alter_queue(self._view, call, queue):
+                if method_name == "DescribeQueue" and not may_alter_queue(
+                    self._view, call, queue_name
+                ):
                     return redact_labels(answer.response)
                 return answer.response
             if len(self._topics_cache) >= CACHED_QUEUES_MAX:
                 self._topics_cache.clear()
-            self._topics_cache[queue] = topics
+            self._topics_cache[queue_name] = topics
 
     async def _release_messages(
         self,
         coordinator_partition: PartitionId,
-        queue: str,
+        queue_name: str,
         topics: list[str],
         serialized_response: bytes,
     ) -> None:
@@ -217,7 +226,9 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
             message.receipt for message in parse(pb.ReceiveResponse, serialized_response).messages
         ]:
             settlement = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
-            request = pb.SettleRequest(queue=queue, settlements=[settlement]).SerializeToString()
+            request = pb.SettleRequest(
+                queue=queue_name, settlements=[settlement]
+            ).SerializeToString()
             with suppress(StreamlogError):
                 forwarded_request = Forwarded(request=request, topics=topics)
                 await self._calls.call(
@@ -256,13 +267,15 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         if not (first_request := parse(pb.ConsumeRequest, data)).HasField("start"):
             error_message = f"the first request of Consume must have start, and come within {START_TIMEOUT_S:.0f} s"
             raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-        check_queue_name(name := first_request.start.queue)
+        check_queue_name(queue_name := first_request.start.queue)
         await self._internal_topic()
         routing = self._routing.for_listener(stream.call.listener)
         try:
-            queue = await routing.call(name, lambda coordinator: coordinator.running_queue(name))
+            queue = await routing.call(
+                queue_name, lambda coordinator: coordinator.running_queue(queue_name)
+            )
         except StreamlogError as error:
-            raise _with_queue_name(name, error) from None
+            raise _with_queue_name(queue_name, error) from None
         consumer_id = self._random.getrandbits(53) or 1
         await ConsumeStreamServer(queue.workers, stream, first_request.start, consumer_id).serve(
             first_request
@@ -323,7 +336,7 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         coordinator = self._local_coordinator(local_partition)
         response = pb.ListQueuesResponse()
         for scanned_count, name in enumerate(await coordinator.read(sorted), start=1):
-            if scanned_count % LISTED_AT_ONCE == 0:
+            if scanned_count % QUEUES_LISTED_PER_LOOP_TURN == 0:
                 await asyncio.sleep(0)
             if name.startswith(request.prefix) and name in coordinator.state:
                 queue = await coordinator.running_queue(name)
@@ -335,16 +348,16 @@ class QueueService(CoordinatorForwarder[QueueCoordinator]):
         return response
 
 
-def _with_queue_name(queue: str, error: StreamlogError) -> StreamlogError:
+def _with_queue_name(queue_name: str, error: StreamlogError) -> StreamlogError:
     """Name the queue in an error about leadership, because its user knows no Raft groups."""
     error_metadata = error.metadata
     if error.reason is Reason.NOT_LEADER and "leader_address" in error_metadata:
         leader_label = (
             f"node {error_metadata['leader_node_id']} at {error_metadata['leader_address']}"
         )
-        error_message = f"{leader_label} coordinates queue {queue}"
-    elif error.reason in _LEADERSHIP_REASONS and f"queue {queue}" not in error.message:
-        error_message = f"queue {queue} is unavailable for now: {error.message}"
+        error_message = f"{leader_label} coordinates queue {queue_name}"
+    elif error.reason in _LEADERSHIP_REASONS and f"queue {queue_name}" not in error.message:
+        error_message = f"queue {queue_name} is unavailable for now: {error.message}"
     else:
         return error
     return StreamlogError(

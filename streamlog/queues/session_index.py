@@ -1,7 +1,8 @@
-"""Indexes the open messages of a queue by their message session.
+"""Indexes a queue's unfinished messages by their Service Bus message session.
 
-The index has only ids. A message that waits for its session's holder stays READY in the queue, so
-it counts no delivery and its body stays in the log. A new coordinator reads the open messages again.
+The index has only ids. A message that waits for the receiver who has locked its session stays READY
+in the queue, so it counts no delivery and its body stays in the log. A new coordinator reads the
+unfinished messages again.
 """
 
 from __future__ import annotations
@@ -56,8 +57,10 @@ class SessionIndex:
         self.stored = stored
         self._by_session: dict[str, _SessionMessages] = {}
         self._session_of_id: dict[int, _SessionMessages] = {}
-        rows = sorted(queue.open_messages.messages.items())
-        self._unindexed_ids = deque(range(id_, id_ + row.length) for id_, row in rows)
+        message_ranges = sorted(queue.open_messages.messages.items())
+        self._unindexed_ids = deque(
+            range(id_, id_ + message_range.length) for id_, message_range in message_ranges
+        )
         self.available_sessions: dict[str, None] = {}
         """The sessions that have ready messages and no lock. The first has waited longest."""
         queue.open_messages.on_phase_change = self._on_phase_change
@@ -72,29 +75,35 @@ class SessionIndex:
         """Return the sorted ids of the sessions that have open messages or a state."""
         return sorted({*self._by_session, *self.stored.states})
 
-    def next_ready_ids(self, session: str, count: int) -> list[int]:
+    def next_ready_ids(self, session_id: str, count: int) -> list[int]:
         """Return the ids of a session's next messages."""
-        return list(line.ready.islice(0, count)) if (line := self._by_session.get(session)) else []
+        return (
+            list(session_messages.ready.islice(0, count))
+            if (session_messages := self._by_session.get(session_id))
+            else []
+        )
 
-    def leased_receipts(self, session: str) -> list[bytes]:
+    def leased_receipts(self, session_id: str) -> list[bytes]:
         """Return the receipts of a session's leased messages."""
         open_messages = self._dispatcher.open_messages
         receipts = list[bytes]()
         for id_ in (
-            session_messages.leased if (session_messages := self._by_session.get(session)) else ()
+            session_messages.leased
+            if (session_messages := self._by_session.get(session_id))
+            else ()
         ):
-            if (row_id := open_messages.row_of(id_)) is not None:
-                lease = open_messages.delivery_of(row_id).lease
+            if (range_id := open_messages.row_of(id_)) is not None:
+                lease_number = open_messages.delivery_of(range_id).lease
                 receipts += encode_receipts(
-                    self._dispatcher.head.queue_id, range(id_, id_ + 1), lease
+                    self._dispatcher.head.queue_id, range(id_, id_ + 1), lease_number
                 )
         return receipts
 
-    def set_lock(self, session: str, token: int) -> None:
+    def set_lock(self, session_id: str, lock_token: int) -> None:
         """Lock a message session for the receiver with this token, or unlock it if the token is 0."""
-        self.stored.set_lock(session, token)
-        if line := self._by_session.get(session):
-            self._update_availability(line)
+        self.stored.set_lock(session_id, lock_token)
+        if session_messages := self._by_session.get(session_id):
+            self._update_availability(session_messages)
 
     async def catch_up(self) -> None:
         """Index the messages that the queue has read since the last call. Raises StreamlogError."""
@@ -106,31 +115,32 @@ class SessionIndex:
     async def _index_next_messages(self, ids: range) -> int:
         """Read and index as many of the first of these messages as fit one step. Return how many."""
         open_messages = self._dispatcher.open_messages
-        if (row_id := open_messages.row_of(ids.start)) is None:
+        if (range_id := open_messages.row_of(ids.start)) is None:
             return 1
-        message_range = open_messages.messages[row_id]
-        skipped_count = ids.start - row_id
+        message_range = open_messages.messages[range_id]
+        skipped_count = ids.start - range_id
         fitting_count = max(1, RECEIVE_BYTES_MAX // max(1, message_range.size_bytes))
         count = min(len(ids), message_range.length - skipped_count, fitting_count, STEP_MESSAGES)
         (record_runs,) = await self._topic_access.read_records(
             [message_range.subrange(skipped_count, count)]
         )
-        groups_by_message_id = {
+        group_ids_by_message_id = {
             ids[index]: group_id(record) for index, (record, _) in enumerate_records(record_runs)
         }
         for id_ in ids[:count]:
-            if id_ not in groups_by_message_id:  # The record was erased.
+            if id_ not in group_ids_by_message_id:  # The record was erased.
                 drop_messages_missing_records(
                     self._dispatcher, self._topic_access, range(id_, id_ + 1)
                 )
             elif (
-                id_ not in self._session_of_id and (row_id := open_messages.row_of(id_)) is not None
+                id_ not in self._session_of_id
+                and (range_id := open_messages.row_of(id_)) is not None
             ):
-                session = session_of_group(groups_by_message_id[id_])
-                session_messages = self._by_session.get(session) or _SessionMessages(session)
-                self._by_session[session] = self._session_of_id[id_] = session_messages
+                session_id = session_of_group(group_ids_by_message_id[id_])
+                session_messages = self._by_session.get(session_id) or _SessionMessages(session_id)
+                self._by_session[session_id] = self._session_of_id[id_] = session_messages
                 session_messages.open_count += 1
-                self._set_phase(id_, session_messages, open_messages.delivery_of(row_id).phase)
+                self._set_phase(id_, session_messages, open_messages.delivery_of(range_id).phase)
         await asyncio.sleep(0)
         return count
 
@@ -143,25 +153,25 @@ class SessionIndex:
         if new_phase == READY:
             self._wake()
 
-    def _set_phase(self, id_: int, line: _SessionMessages, phase: int | None) -> None:
-        line.ready.discard(id_)
-        line.leased.pop(id_, None)
+    def _set_phase(self, id_: int, session_messages: _SessionMessages, phase: int | None) -> None:
+        session_messages.ready.discard(id_)
+        session_messages.leased.pop(id_, None)
         if phase == READY:
-            line.ready.add(id_)
+            session_messages.ready.add(id_)
         elif phase == LEASED:
-            line.leased[id_] = None
+            session_messages.leased[id_] = None
         elif phase is None:
             del self._session_of_id[id_]
-            line.open_count -= 1
-            if not line.open_count:
-                del self._by_session[line.session]
-        self._update_availability(line)
+            session_messages.open_count -= 1
+            if not session_messages.open_count:
+                del self._by_session[session_messages.session]
+        self._update_availability(session_messages)
 
-    def _update_availability(self, line: _SessionMessages) -> None:
-        if line.ready and line.session not in self.stored.locks:
-            self.available_sessions[line.session] = None
+    def _update_availability(self, session_messages: _SessionMessages) -> None:
+        if session_messages.ready and session_messages.session not in self.stored.locks:
+            self.available_sessions[session_messages.session] = None
         else:
-            self.available_sessions.pop(line.session, None)
+            self.available_sessions.pop(session_messages.session, None)
 
 
 def session_of_group(group: bytes | None) -> str:

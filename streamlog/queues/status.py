@@ -16,11 +16,11 @@ from streamlog.queues.intake import TopicIntake
 from streamlog.v1 import queue_service_pb2 as pb
 
 PROBLEMS_MAX: Final = 5
-STUCK_ATTEMPTS: Final = 3
-PERCENT_MAX: Final = 1_000_000
-"""The highest retention percentage that is reported.
+ATTEMPTS_TO_REPORT_STUCK_KEY: Final = 3
+RETENTION_USED_PERCENT_MAX: Final = 1_000_000
+"""The cap on a queue's reported `retention_used_percent`, which says how close messages are to expiry.
 
-Producers' timestamps can make it arbitrarily high.
+Producers' timestamps can make that percentage arbitrarily high.
 """
 
 
@@ -40,7 +40,8 @@ class QueueStatusReporter:
         self._view = view
         self._oldest_by_partition: dict[PartitionId, MessageRange] = {}
         self._oldest_cache_key = (0, 0, 0)
-        """The revision, the next message id and the number of open messages when `_oldest_by_partition` was computed."""
+        """The queue's revision, next message id and unfinished count when `_oldest_by_partition` was computed.
+        """
 
     def description(self, now: ClockReading, waiting_receivers: int) -> pb.QueueDescription:
         """Describe the queue as it is in memory."""
@@ -60,7 +61,9 @@ class QueueStatusReporter:
             waiting_receivers=waiting_receivers,
             paused=queue.throttle.why_paused(now.monotonic_ms),
             totals=queue.totals(),
-            retention_used_percent=min(self._retention_used_percent(now), PERCENT_MAX),
+            retention_used_percent=min(
+                self._retention_used_percent(now), RETENTION_USED_PERCENT_MAX
+            ),
             holds_retention=queue.config.hold_retention and not self._why_no_retention_hold(),
         )
         status.unread_is_upper_bound = status.unread > 0 and self._may_skip_offsets()
@@ -117,9 +120,11 @@ class QueueStatusReporter:
             message = open_messages.messages[id_]
             attempts = open_messages.delivery_of(id_).attempts
             key = message.partition_id, message.key_hash
-            is_crowded = self._dispatcher.postponed.first_postponed_offset(key) is not None
+            has_postponed_messages = (
+                self._dispatcher.postponed.first_postponed_offset(key) is not None
+            )
             topic = self._view.topic_by_id(message.topic_id)
-            if attempts >= STUCK_ATTEMPTS and is_crowded and topic:
+            if attempts >= ATTEMPTS_TO_REPORT_STUCK_KEY and has_postponed_messages and topic:
                 return (
                     f"the message at offset {message.offset} in partition {message.partition} of"
                     f" topic {topic.name} has been delivered {attempts:,} times, and many later"

@@ -1,14 +1,14 @@
 """Waits for new records once per partition, for all the queues of a node that have read to its end.
 
-A new record is offered only to the queues whose filters it passes, and an index finds those. The
-others learn later how far the records that did not concern them reach. The cost of a record
-therefore does not depend on the number of queues that it does not match.
+This shared read is the partition's "tail". A new record is offered only to the queues whose filters
+it passes, and an index finds those. The other queues later skip the records that they filtered out.
+The cost of a record therefore does not depend on the number of queues that it does not match.
 
-A queue that has room reads the record at once, in the tail's task, and its reader keeps waiting. The
-reader is woken only if it has to wait for room or to read elsewhere.
+A queue that has room reads the record at once, in the tail's task, and its reader keeps waiting.
+The reader is woken only if it has to wait for room or to read elsewhere.
 
 Invariant: no record between a waiting reader's offset and its tail's offset passes that reader's
-filters, and none of those offsets is a control entry or a hole.
+filters, and none of those offsets is a control entry or the offset of a removed record.
 """
 
 from __future__ import annotations
@@ -41,9 +41,10 @@ class WaitingReader:
     on_skipped: Callable[[int, int], None]
     """A callback that gets the start and the end of a range of records that passed no filter."""
     read_cached: Callable[[int, tuple[int, int]], int]
-    """A callback that gets an offset whose batch is cached, and the bounds of the log.
+    """A callback that lets the queue read cached records, and returns the offset that it has reached.
 
-    It reads as far as it can without waiting, and returns the offset that it has reached.
+    It gets an offset whose batch is cached, and the log's start and end offsets. It reads as far as it
+    can without waiting.
     """
     woken: asyncio.Future[tuple[int, int] | StreamlogError | None]
     """The future that ends the wait. Its result is the log's new bounds, a read error, or None."""
@@ -135,18 +136,18 @@ class PartitionTails:
                 for reader in list(tail.readers):
                     self.wake(reader, bounds)
             while batch is not None and tail.readers:
-                end = batch.header.end_offset
+                chunk_end_offset = batch.header.end_offset
                 if batch.records:
-                    end = min(end, tail.offset + TURN_RECORDS_MAX)
-                for reader in _readers_to_wake(tail, batch, end):
-                    if reader.offset < end and not reader.woken.done():
+                    chunk_end_offset = min(chunk_end_offset, tail.offset + TURN_RECORDS_MAX)
+                for reader in _readers_to_wake(tail, batch, chunk_end_offset):
+                    if reader.offset < chunk_end_offset and not reader.woken.done():
                         _advance_reader_to(reader, tail.offset)
                         reader.offset = reader.read_cached(reader.offset, bounds)
-                        if reader.offset < end:
+                        if reader.offset < chunk_end_offset:
                             self.wake(reader, bounds)
-                tail.offset = end
+                tail.offset = chunk_end_offset
                 await asyncio.sleep(0)  # The deliveries leave before the next read begins.
-                batch = self._topic_access.cached_batch(partition, end)
+                batch = self._topic_access.cached_batch(partition, chunk_end_offset)
 
 
 def _advance_reader_to(reader: WaitingReader, end: int) -> None:
@@ -156,13 +157,15 @@ def _advance_reader_to(reader: WaitingReader, end: int) -> None:
         reader.on_skipped(start, end)
 
 
-def _readers_to_wake(tail: _Tail, batch: DecodedBatch, end: int) -> list[WaitingReader]:
-    """Return the waiting readers whose filters pass a record of a new batch, up to offset `end`.
+def _readers_to_wake(tail: _Tail, batch: DecodedBatch, end_offset: int) -> list[WaitingReader]:
+    """Return the waiting readers whose filters pass a record of a new batch, up to offset `end_offset`.
 
     For a control entry or a hole, return all readers, so that none counts those offsets as filtered
     records.
     """
     if not batch.records or tail.index is None:
         return list(tail.readers)
-    base = batch.header.base_offset
-    return tail.index.matching_members(batch.records[tail.offset - base : end - base])
+    base_offset = batch.header.base_offset
+    return tail.index.matching_members(
+        batch.records[tail.offset - base_offset : end_offset - base_offset]
+    )

@@ -5,15 +5,16 @@ The leader answers these calls in `streamlog.queues.partition_server`.
 Decoded batches are cached, so a record is normally read only once between its arrival and its
 delivery, even if several queues deliver it.
 
-The cache hands out a sparse batch in pieces, each of which is either consecutive records or
-consecutive holes. Its callers can therefore always find a record at `offset - base_offset`.
+A sparse batch has holes, which are offsets whose records were removed. The cache hands out such a
+batch in pieces, each of which is either consecutive records or consecutive holes. Its callers can
+therefore always find a record at `offset - base_offset`.
 
 Every write is a *fenced append*. The caller commits a producer id and a new epoch to its own log
 before it sends the batch, so the partition can recognize a repeated batch. The protobuf message
 that describes a fenced append is named `Outbox`.
 
 Invariant: a forced recovery reuses offsets, so the cache holds only batches of the newest known
-recovery epoch. The `recovery_callbacks` callbacks run before any data of a newer epoch is returned.
+recovery epoch. The `recovery_callbacks` run before any data of a newer epoch is returned.
 """
 
 from __future__ import annotations
@@ -58,39 +59,46 @@ DECODED_BYTES_MAX: Final = 1 << 20
 BATCH_OVERHEAD_BYTES: Final = 1_500
 RECORD_OVERHEAD_BYTES: Final = 100
 PIECE_RECORDS_MAX: Final = 250
-"""The most records in one piece of a sparse batch."""
+"""The most consecutive records that the cache returns at once from a batch whose offsets have gaps."""
 FENCED_PRODUCERS_MAX: Final = 10_000
 _NO_RECORDS: Final[Sequence[Record]] = ()
 
 
 class DecodedBatch(NamedTuple):
-    """A decoded batch. It has no records if it is a control batch or consists of holes."""
+    """A batch's header with its decoded records.
+
+    It has no records if it is a control entry, or if it covers only offsets whose records were removed.
+    """
 
     header: format_.BatchHeader
     records: Sequence[Record]
     deltas: Sequence[int] = ()
-    """The records' offset deltas if there are holes between or around them."""
+    """Each record's offset relative to the batch's base offset, or empty if the offsets have no gaps."""
 
     def piece_at(self, offset: int) -> DecodedBatch:
-        """Return the part of a batch with holes that begins at `offset`, as a batch of its own.
+        """Return the part of a batch with offset gaps that begins at `offset`, as a batch of its own.
 
-        The part is either consecutive records or consecutive holes.
+        The part is either consecutive records, or consecutive offsets whose records were removed.
         """
         header = self.header
         deltas = self.deltas
         delta = offset - self.header.base_offset
-        start = stop = bisect_left(deltas, delta)
-        span = (deltas[start] if start < len(deltas) else header.span) - delta
-        if not span:
-            stop = min(end_of_consecutive_run(deltas, start), start + PIECE_RECORDS_MAX)
-            span = stop - start
+        start_index = stop_index = bisect_left(deltas, delta)
+        offset_count = (deltas[start_index] if start_index < len(deltas) else header.span) - delta
+        if not offset_count:
+            stop_index = min(
+                end_of_consecutive_run(deltas, start_index), start_index + PIECE_RECORDS_MAX
+            )
+            offset_count = stop_index - start_index
         header = header._replace(
             base_offset=offset,
-            last_offset_delta=span - 1,
-            record_count=stop - start,
-            uncompressed_bytes=header.uncompressed_bytes * (stop - start) // len(deltas),
+            last_offset_delta=offset_count - 1,
+            record_count=stop_index - start_index,
+            uncompressed_bytes=header.uncompressed_bytes
+            * (stop_index - start_index)
+            // len(deltas),
         )
-        return DecodedBatch(header, self.records[start:stop])
+        return DecodedBatch(header, self.records[start_index:stop_index])
 
     def timestamp_ms(self, record: Record) -> int:
         """Return the timestamp of one of this batch's records."""
@@ -118,7 +126,7 @@ class ExistingRecords(NamedTuple):
     """Consecutive records of a queue's message range that have not been deleted from their topic."""
 
     skipped: int
-    """The number of the row's messages that come before the first of these records."""
+    """The index of the first of these records within the queue's message range that they belong to."""
     records: list[Record]
     timestamps_ms: list[int]
 
@@ -239,16 +247,20 @@ class TopicAccess:
             self._evict(next(iter(self._cache)))
         frames = response.frames
         remaining_bytes = DECODED_BYTES_MAX
-        for position, header in format_.iterate_frames(frames):
-            if (remaining_bytes := remaining_bytes - header.uncompressed_bytes) < 0 and position:
+        for frame_position, header in format_.iterate_frames(frames):
+            if (
+                remaining_bytes := remaining_bytes - header.uncompressed_bytes
+            ) < 0 and frame_position:
                 break
             cache_key = (*partition, header.base_offset)
-            is_changed = cache_key in self._cache and self._cache[cache_key].header != header
-            if is_changed or header.base_offset < offset:
+            differs_from_cached = (
+                cache_key in self._cache and self._cache[cache_key].header != header
+            )
+            if differs_from_cached or header.base_offset < offset:
                 self._evict_replaced(partition, header)
             if cache_key not in self._cache:
                 batch = self._cache[cache_key] = self._decode_batch(
-                    header, header.payload(frames, position)
+                    header, header.payload(frames, frame_position)
                 )
                 self._cache_keys.add(cache_key)
                 self._cached_bytes += batch.size_bytes
@@ -353,21 +365,21 @@ class TopicAccess:
 
     async def _read_from_leader(self, partition: PartitionId, request: ReadRequest) -> ReadResponse:
         request.recovery_epoch = len(self.recovery_cut_offsets.get(partition, ()))
-        read = await self._calls.call(partition, "Read", request, ReadResponse)
+        response = await self._calls.call(partition, "Read", request, ReadResponse)
         if (
-            new_recoveries := len(read.recoveries)
+            new_recovery_count := len(response.recoveries)
             - len(self.recovery_cut_offsets.get(partition, ()))
         ) < 0:
             raise leader_unavailable_error(
                 "a forced recovery has left the partition's leader behind"
             )
-        if new_recoveries:
-            self.recovery_cut_offsets[partition] = tuple(read.recoveries)
+        if new_recovery_count:
+            self.recovery_cut_offsets[partition] = tuple(response.recoveries)
             self._recoveries_seen += 1
             self.evict(partition)
             for callback in self.recovery_callbacks:
                 callback(partition)
-        return read
+        return response
 
     def _evict_replaced(self, partition: PartitionId, header: format_.BatchHeader) -> None:
         """Evict the cached batches that begin within the offsets of a newly read batch.

@@ -1,7 +1,8 @@
-"""Delays the trims of stored queues while a backup copies their messages.
+"""Lets a backup delay the deletion of settled messages from the topics behind stored queues.
 
-A message that is settled after a backup's cut may have moved to another queue, beyond the cut. The
-backup therefore needs it in the queue that it came from.
+Such a deletion is a "trim", and a backup's request to delay trims is a "hold". A message that is
+settled after a backup's cut may have moved to another queue, beyond the cut. The backup therefore
+needs it in the queue that it came from.
 
 Holds live only in memory. If one is lost, the backup misses records and takes a later cut.
 """
@@ -12,9 +13,12 @@ import asyncio
 from typing import Final
 
 HOLD_TIMEOUT_S: Final = 60.0
-"""A hold that is not renewed ends after this time."""
+"""How long a backup's request to delay the trimming of queues lasts unless the backup renews it."""
 HOLDS_MAX: Final = 16
-"""The most holds at a time. A further one displaces the hold that was renewed longest ago."""
+"""The most requests of backups to delay trimming that a node keeps at a time.
+
+A further one displaces the request that was renewed longest ago.
+"""
 
 
 class TrimHolds:
@@ -41,9 +45,9 @@ class TrimHolds:
             release_event.set()
 
     async def wait(self) -> None:
-        """Wait until the holds that exist now have ended.
+        """Wait until the backups that are now blocking the trimming of queues have stopped doing so.
 
-        Later holds are ignored, so that a series of backups cannot delay a trim forever.
+        Backups that begin to block later are ignored, so a series of them cannot delay a trim forever.
         """
         for release_event, _ in list(self._holds.values()):
             await release_event.wait()

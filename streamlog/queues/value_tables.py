@@ -1,7 +1,8 @@
-"""Tables of conditions of one kind, which find the conditions that some values satisfy.
+"""Indexes record filter conditions, so that those that a record meets are found without trying each.
 
-`filter_index` keeps such tables for each header and for each word of the key. The time of a look-up
-depends on the conditions that it finds, and not on the others. A condition may be found twice.
+Each table holds conditions of one kind, such as equality or prefix. `filter_index` keeps such
+tables for each header and for each word of the key. The time of a look-up depends on the conditions
+that it finds, and not on the others. A condition may be found twice.
 """
 
 from __future__ import annotations
@@ -20,9 +21,9 @@ from streamlog.model.record_filter import NumberBounds, parse_number
 Operand = TypeVar("Operand")
 Target = TypeVar("Target")
 
-_LEAST: Final = itemgetter(0)
-_MOST: Final = itemgetter(1)
-_SIGN: Final = 1 << 63
+_GET_LOWER_BOUND: Final = itemgetter(0)
+_GET_UPPER_BOUND: Final = itemgetter(1)
+_RANK_OF_ZERO: Final = 1 << 63
 
 
 class ConditionTable(ABC, Generic[Operand, Target]):
@@ -134,37 +135,49 @@ class WithinRangeTable(ConditionTable[NumberBounds, Target]):
     def __init__(self) -> None:
         super().__init__()
         self._blocks: dict[int, dict[int, _SortedRanges]] = {}
-        """The keys are the number of bits that vary within a block, and then the other bits."""
+        """The numeric ranges, grouped by the smallest aligned block of 64-bit ranks that contains each.
+
+        A rank is a number's sortable integer form. The outer key is the count of low bits that vary within
+        the block, and the inner key is the high bits that its ranks share.
+        """
 
     def add(self, operand: NumberBounds, target: Target) -> None:
         super().add(operand, target)
-        bits, block = _enclosing_rank_block(operand)
-        self._blocks.setdefault(bits, {}).setdefault(block, _SortedRanges()).add(operand)
+        varying_bit_count, block_prefix = _enclosing_rank_block(operand)
+        self._blocks.setdefault(varying_bit_count, {}).setdefault(
+            block_prefix, _SortedRanges()
+        ).add(operand)
 
     def remove(self, operand: NumberBounds) -> None:
         super().remove(operand)
-        bits, block = _enclosing_rank_block(operand)
-        (ranges := self._blocks[bits][block]).remove(operand)
+        varying_bit_count, block_prefix = _enclosing_rank_block(operand)
+        (ranges := self._blocks[varying_bit_count][block_prefix]).remove(operand)
         if not ranges.by_lower_bound:
-            del self._blocks[bits][block]
-        if not self._blocks[bits]:
-            del self._blocks[bits]
+            del self._blocks[varying_bit_count][block_prefix]
+        if not self._blocks[varying_bit_count]:
+            del self._blocks[varying_bit_count]
 
     def find(self, values: Sequence[bytes]) -> Iterable[NumberBounds]:
         return chain.from_iterable(
-            part for number in _numbers(values) for part in self._ranges_containing(number)
+            matching_ranges
+            for number in _numbers(values)
+            for matching_ranges in self._ranges_containing(number)
         )
 
     def _ranges_containing(self, number: float) -> Iterable[list[NumberBounds]]:
         rank = _sortable_rank(number)
-        for bits, blocks in self._blocks.items():
-            if (ranges := blocks.get(rank >> bits)) is None:
+        for varying_bit_count, blocks in self._blocks.items():
+            if (ranges := blocks.get(rank >> varying_bit_count)) is None:
                 continue
-            if bits and rank >> (bits - 1) & 1:  # The number is in the upper half of the block.
-                yield ranges.by_upper_bound[bisect_left(ranges.by_upper_bound, number, key=_MOST) :]
+            if (
+                varying_bit_count and rank >> (varying_bit_count - 1) & 1
+            ):  # The number is in the upper half of the block.
+                yield ranges.by_upper_bound[
+                    bisect_left(ranges.by_upper_bound, number, key=_GET_UPPER_BOUND) :
+                ]
             else:
                 yield ranges.by_lower_bound[
-                    : bisect_right(ranges.by_lower_bound, number, key=_LEAST)
+                    : bisect_right(ranges.by_lower_bound, number, key=_GET_LOWER_BOUND)
                 ]
 
 
@@ -189,8 +202,13 @@ class OutsideRangeTable(ConditionTable[NumberBounds, Target]):
         for number in _numbers(values):
             by_lower_bound = self._ranges.by_lower_bound
             by_upper_bound = self._ranges.by_upper_bound
-            ranges_below = by_upper_bound[: bisect_left(by_upper_bound, number, key=_MOST)]
-            return ranges_below + by_lower_bound[bisect_right(by_lower_bound, number, key=_LEAST) :]
+            ranges_below = by_upper_bound[
+                : bisect_left(by_upper_bound, number, key=_GET_UPPER_BOUND)
+            ]
+            return (
+                ranges_below
+                + by_lower_bound[bisect_right(by_lower_bound, number, key=_GET_LOWER_BOUND) :]
+            )
         return self.targets
 
 
@@ -212,7 +230,7 @@ def _swap_bounds(bounds: NumberBounds) -> NumberBounds:
 def _sortable_rank(number: float) -> int:
     """Return a 64-bit integer that sorts as the number does. Both zeros have the same one."""
     magnitude = int.from_bytes(struct.pack(">d", abs(number)))
-    return _SIGN - magnitude if number < 0 else _SIGN + magnitude
+    return _RANK_OF_ZERO - magnitude if number < 0 else _RANK_OF_ZERO + magnitude
 
 
 def _enclosing_rank_block(bounds: NumberBounds) -> tuple[int, int]:

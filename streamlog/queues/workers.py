@@ -1,6 +1,6 @@
-"""Answers the workers of one queue: it takes their calls and streams, and applies their settlements.
+"""Serves the Receive calls and Consume streams of one queue's workers, and applies their settlements.
 
-Its methods raise StreamlogError.
+The methods of `QueueWorkers` raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -84,7 +84,10 @@ class QueueWorkers:
         self._attached_receivers: dict[QueueReceiver, Callable[[], None]] = {}
         """All receivers, each with the function that wakes it when the queue ends."""
         self._streams: dict[int, QueueReceiver] = {}
-        """The streams whose start is being committed or was committed, by id."""
+        """The queue's registered Consume streams and its local worker, by consumer id.
+
+        A stream is added just before the commit that confirms its start.
+        """
         self._is_serving = False
         self._wake_local_worker: Callable[[], None] | None = None
 
@@ -108,17 +111,17 @@ class QueueWorkers:
 
         `wake` is called if the queue stops running meanwhile.
         """
-        if not (shares := self._receiver_limit).may_take(user):
+        if not (receiver_limit := self._receiver_limit).may_take(user):
             queue_name = self._dispatcher.head.name
-            error_message = f"{shares.used} receivers wait at queue {queue_name}, and its limit is {shares.limit}"
+            error_message = f"{receiver_limit.used} receivers wait at queue {queue_name}, and its limit is {receiver_limit.limit}"
             raise StreamlogError(
                 Reason.OVERLOADED,
-                error_message + shares.describe_user_share(user),
+                error_message + receiver_limit.describe_user_share(user),
                 retry_after_ms=1_000,
             )
         self._attached_receivers[receiver] = wake
         try:
-            with shares.holding(user):
+            with receiver_limit.holding(user):
                 yield
         finally:
             del self._attached_receivers[receiver]
@@ -181,8 +184,8 @@ class QueueWorkers:
             )
         results: list[pb.SettleResult] = []
         now = self.current_time()
-        for (ids, lease), settlement in settlements:
-            results += self._dispatcher.settle(ids, lease, settlement, now)
+        for (ids, lease_number), settlement in settlements:
+            results += self._dispatcher.settle(ids, lease_number, settlement, now)
         return results
 
     def start_task(self, work: Coroutine[Any, Any, None], name: str) -> asyncio.Task[None] | None:
@@ -204,8 +207,8 @@ class QueueWorkers:
         results: list[pb.SettleResult] = []
         lease_options = consumer.lease_options(self._dispatcher)
         now = self.current_time()
-        for ids, lease in leased_ranges:
-            results += self._dispatcher.take_over_leases(ids, lease, lease_options, now)
+        for ids, lease_number in leased_ranges:
+            results += self._dispatcher.take_over_leases(ids, lease_number, lease_options, now)
         self.inherited_leases.on_worker_reported(start.previous_consumer_id)
         if previous_stream := self._streams.get(start.previous_consumer_id):
             previous_stream.abandon()  # It may take this node a while to notice that a stream is dead.
@@ -237,38 +240,40 @@ class QueueWorkers:
         arrived_ms: float,
         wait_ms: int,
     ) -> pb.ReceiveResponse:
-        call = _ReceiveCall(request, self._accepted_partitions(request))
-        with self.attach_receiver(call, user, call.served.set):
+        receive_call = _ReceiveCall(request, self._accepted_partitions(request))
+        with self.attach_receiver(receive_call, user, receive_call.served.set):
             if not wait_ms and self._dispatcher.open_messages.counts[READY] <= request.max_messages:
                 await self._catch_up_with_topics()
-            if call.partitions is not None:
-                await self._read_until_deliverable(call.partitions)
+            if receive_call.partitions is not None:
+                await self._read_until_deliverable(receive_call.partitions)
             self.commits.check_running()
-            self.join(call, waits=wait_ms > 0)
+            self.join(receive_call, waits=wait_ms > 0)
             try:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(wait_ms / 1_000 or None):
-                        await call.served.wait()
+                        await receive_call.served.wait()
                 if topics != self.topics:  # The retry checks the permissions again.
                     raise leader_unavailable_error(
                         f"the topics of queue {self._dispatcher.head.name} have changed"
                     )
-                if not call.leases:
+                if not receive_call.leases:
                     self.commits.check_running()
                     return pb.ReceiveResponse(
-                        lease_ms=call.lease_options(self._dispatcher).lease_ms
+                        lease_ms=receive_call.lease_options(self._dispatcher).lease_ms
                     )
-                await self.commits.wait_for_commit(call.leases[0].delivery.lease)
+                await self.commits.wait_for_commit(receive_call.leases[0].delivery.lease)
                 return pb.ReceiveResponse(
                     messages=to_queue_messages(
-                        await self.deliveries.load_messages(call.leases, call.partitions)
+                        await self.deliveries.load_messages(
+                            receive_call.leases, receive_call.partitions
+                        )
                     ),
-                    lease_ms=call.leased_for_ms,
-                    waited_ms=int(call.leased_at_ms - arrived_ms),
+                    lease_ms=receive_call.leased_for_ms,
+                    waited_ms=int(receive_call.leased_at_ms - arrived_ms),
                 )
             except BaseException as error:
                 delay_ms = UNREADABLE_DELAY_MS if isinstance(error, Exception) else 0
-                self.deliveries.release(call.leases, delay_ms)
+                self.deliveries.release(receive_call.leases, delay_ms)
                 raise
 
     def _accepted_partitions(self, request: pb.ReceiveRequest) -> PartitionFilter:

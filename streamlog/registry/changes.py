@@ -99,9 +99,9 @@ async def delete_versions(
     context: RegistryCallContext, request: pb.DeleteSubjectVersionsRequest
 ) -> object:
     """Delete one version or a whole subject."""
-    may_see = partial(context.is_allowed, Operation.DESCRIBE)
+    can_describe_subject = partial(context.is_allowed, Operation.DESCRIBE)
     return await context.required_leader.execute(
-        partial(decisions.decide_deletion, request, may_see=may_see)
+        partial(decisions.decide_deletion, request, may_see=can_describe_subject)
     )
 
 

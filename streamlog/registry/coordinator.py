@@ -28,8 +28,8 @@ _LOG = logging.getLogger(__name__)
 
 
 def _log_failure(error: BaseException) -> None:
-    defect = None if isinstance(error, ReplicationError) else error
-    _LOG.error("schema_registry_failed", exc_info=defect, extra={"reason": str(error)})
+    unexpected_error = None if isinstance(error, ReplicationError) else error
+    _LOG.error("schema_registry_failed", exc_info=unexpected_error, extra={"reason": str(error)})
 
 
 class SubjectLocks:

@@ -1,8 +1,10 @@
-"""Decides the changes of the registry, as pure functions of its state.
+"""Decides the changes of the schema registry, as pure functions of its state.
 
-A schema is parsed and checked before its decision, against an earlier state. `collect_compatibility_inputs` collects
-everything of a state that such a check reads. The decision raises `CompatibilityCheckOutdated` unless its own state
-gives the same inputs, so a version is added only if it was checked against exactly its predecessors.
+A new schema is parsed and checked for compatibility before the decision, against an earlier state.
+`collect_compatibility_inputs` collects all data that such a check reads. The decision raises
+`CompatibilityCheckOutdated` unless the current state gives the same inputs, so a version is added
+only if it was checked against exactly its predecessors.
+
 Ids and version numbers are chosen here, where commands run one at a time.
 """
 
@@ -203,8 +205,8 @@ def decide_restore(
 ) -> CommandDecision[RegistryChange]:
     """Return the records that add the missing schemas, versions and settings from part of a backup.
 
-    `backup_part` has at most one schema, with its versions. Subject modes such as READONLY are ignored. Raises
-    StreamlogError if the piece contradicts what the registry has.
+    `backup_part` has at most one schema, with its versions. Subject modes such as READONLY are ignored.
+    Raises StreamlogError if `backup_part` contradicts what the registry has.
     """
     entries = list(map(RegistrySchemaEntry.from_stored, backup_part.schemas))
     versions = list(map(RegistryVersionEntry.from_stored, backup_part.versions))
@@ -265,28 +267,30 @@ def check_requested_version(
     request: pb.RegisterSchemaRequest, inputs: CompatibilityCheckInputs
 ) -> None:
     """Raise INVALID_SCHEMA if the request names a version number other than the subject's next one."""
-    if request.version not in (0, number := _next_version_number(inputs)):
+    if request.version not in (0, next_version_number := _next_version_number(inputs)):
         raise StreamlogError(
             Reason.INVALID_SCHEMA,
             f"the schema cannot become version {request.version} of subject {request.subject!r},"
-            f" because its next version is {number}; another client may have changed the subject",
+            f" because its next version is {next_version_number}; another client may have changed the subject",
         )
 
 
 def check_subject_mode(
     state: RegistryState, subject: str, action: str, *allowed_modes: pb.SubjectMode
 ) -> None:
-    """Raise WRONG_SUBJECT_MODE unless the subject's mode, such as READWRITE or IMPORT, is `allowed_modes`.
+    """Raise WRONG_SUBJECT_MODE unless the subject's mode, such as READWRITE, is one of `allowed_modes`.
 
     `action` names the refused action in the error message.
     """
     if (mode := state.effective_config(subject).mode) not in allowed_modes:
         current_mode_name = _mode_name(mode)
         required_mode_name = _mode_name(allowed_modes[0])
-        is_own = subject != ALL_SUBJECTS and state.explicit_subject_config(subject).mode == mode
+        is_set_on_subject = (
+            subject != ALL_SUBJECTS and state.explicit_subject_config(subject).mode == mode
+        )
         raise StreamlogError(
             Reason.WRONG_SUBJECT_MODE,
-            f"{f'subject {subject!r}' if is_own else 'the registry'} is in the mode {current_mode_name};"
+            f"{f'subject {subject!r}' if is_set_on_subject else 'the registry'} is in the mode {current_mode_name};"
             f" to {action}, set the mode {required_mode_name} first",
             {"subject": subject, "mode": current_mode_name},
         )
@@ -373,7 +377,7 @@ def _versions_to_delete(
 def _check_unreferenced(
     state: RegistryState,
     versions_to_delete: list[RegistryVersionEntry],
-    may_see: Callable[[str], bool],
+    can_describe_subject: Callable[[str], bool],
     *,
     permanent: bool,
 ) -> None:
@@ -393,7 +397,7 @@ def _check_unreferenced(
             continue
         referrer_labels = [
             f"version {referrer.number} of subject {referrer.subject!r} (id {referrer.schema_id})"
-            if may_see(referrer.subject)
+            if can_describe_subject(referrer.subject)
             else f"a version that you may not describe (id {referrer.schema_id})"
             for referrer in referring_versions[:_REFERRERS_NAMED_MAX]
         ]
@@ -427,14 +431,14 @@ def _check_settings(request: pb.AlterSubjectConfigRequest) -> None:
 def _check_no_versions_before_import(state: RegistryState, subject: str) -> None:
     if state.effective_config(subject).mode == pb.SUBJECT_MODE_IMPORT:
         return
-    is_all = subject == ALL_SUBJECTS
+    is_whole_registry = subject == ALL_SUBJECTS
     if any(
         not version.deleted
-        for version in (state.versions if is_all else state.versions_of(subject))
+        for version in (state.versions if is_whole_registry else state.versions_of(subject))
     ):
         raise StreamlogError(
             Reason.WRONG_SUBJECT_MODE,
-            f"{'the registry' if is_all else f'subject {subject!r}'} already has versions, whose ids"
+            f"{'the registry' if is_whole_registry else f'subject {subject!r}'} already has versions, whose ids"
             " may conflict with imported ones; delete them, or force the mode IMPORT",
             {"subject": subject},
         )

@@ -1,10 +1,12 @@
 """Caches a node's latest answers from the schema registry, so that few batches need a lookup.
 
+A caller can reject a cached answer, for example one that lacks the schema id that it needs.
+
 Invariants:
-- An answer that does not satisfy a caller was looked up after that caller's call began. A schema that
-  has just been registered is therefore never refused.
-- An answer that satisfies its callers is looked up again every `REFRESH_INTERVAL_S`, and it keeps serving while
-  the registry is unavailable.
+- A caller gets an answer that it would reject only if that was looked up after its call began. A
+  schema that has just been registered is therefore never refused.
+- An answer that its callers accept is looked up again every `REFRESH_INTERVAL_S`, and it keeps
+  serving while the registry is unavailable.
 - At most one lookup per key is in progress.
 """
 
@@ -20,7 +22,7 @@ from streamlog.model.errors import Reason, StreamlogError
 
 REFRESH_INTERVAL_S: Final = 10.0
 REFRESH_WAIT_S: Final = 0.25
-"""How long a caller waits for a newer answer although the earlier one would satisfy it."""
+"""How long a caller waits for the refresh of a stale cached registry answer before it uses that one."""
 LOOKUP_TIMEOUT_S: Final = 3.0
 """How long a lookup at the registry may take. It is long enough for the election of a leader."""
 FAILURE_PAUSE_S: Final = 0.5
@@ -120,9 +122,9 @@ class RegistryLookupCache(Generic[KeyT, AnswerT]):
                 ),
             )
         except (StreamlogError, TimeoutError) as error:
-            is_late = isinstance(error, TimeoutError)
+            has_timed_out = isinstance(error, TimeoutError)
             self._last_failure = (
-                f"it gave no answer within {LOOKUP_TIMEOUT_S:g} s" if is_late else str(error)
+                f"it gave no answer within {LOOKUP_TIMEOUT_S:g} s" if has_timed_out else str(error)
             )
             self._fail_fast_until_s = loop.time() + FAILURE_PAUSE_S
         finally:

@@ -1,4 +1,7 @@
-"""Finds subjects, versions and referenced schemas in a state, or raises the error for a client."""
+"""Looks up subjects, versions and referenced schemas in the schema registry's state.
+
+If one is missing or invalid, the functions raise the error that the client should get.
+"""
 
 from __future__ import annotations
 
@@ -38,28 +41,28 @@ def versions_of(
     """Return the subject's versions, oldest first. Raises UNKNOWN_SUBJECT if there are none."""
     if versions := state.versions_of(subject, include_deleted=include_deleted):
         return versions
-    exists = bool(state.versions_of(subject, include_deleted=True))
-    problem = "is soft-deleted" if exists else "does not exist"
+    has_deleted_versions = bool(state.versions_of(subject, include_deleted=True))
+    problem = "is soft-deleted" if has_deleted_versions else "does not exist"
     raise StreamlogError(
         Reason.UNKNOWN_SUBJECT, f"subject {subject!r} {problem}", {"subject": subject}
     )
 
 
 def version_of(
-    state: RegistryState, subject: str, number: int, *, include_deleted: bool = False
+    state: RegistryState, subject: str, version_number: int, *, include_deleted: bool = False
 ) -> RegistryVersionEntry:
     """Return a version, or the LATEST one. Raises UNKNOWN_SUBJECT or UNKNOWN_SUBJECT_VERSION."""
-    version = state.versions.get((subject, number))
+    version = state.versions.get((subject, version_number))
     if version is not None and (include_deleted or not version.deleted):
         return version
     latest_version = versions_of(state, subject, include_deleted=include_deleted)[-1]
-    if number == LATEST_VERSION:
+    if version_number == LATEST_VERSION:
         return latest_version
     problem = "is soft-deleted" if version else "does not exist"
     raise StreamlogError(
         Reason.UNKNOWN_SUBJECT_VERSION,
-        f"version {number} of subject {subject!r} {problem}; its latest version is {latest_version.number}",
-        {"subject": subject, "version": str(number)},
+        f"version {version_number} of subject {subject!r} {problem}; its latest version is {latest_version.number}",
+        {"subject": subject, "version": str(version_number)},
     )
 
 
@@ -84,30 +87,33 @@ def resolve_proposed_schema(
         )
     check_size(content.text)
     _check_reference_count(len(content.references))
-    names = [reference.name for reference in content.references]
-    for name in names:
+    reference_names = [reference.name for reference in content.references]
+    for name in reference_names:
         if not 0 < len(name) <= REFERENCE_NAME_CHARACTERS_MAX:
             raise invalid_schema_error(
                 f"the name of a reference has {len(name):,} characters;"
                 f" give 1 to {REFERENCE_NAME_CHARACTERS_MAX:,}"
             )
-        if names.count(name) > 1:
+        if reference_names.count(name) > 1:
             raise invalid_schema_error(f"two of its references are named {name!r}; remove one")
     references = tuple(
         _resolve_reference(state, reference, include_deleted) for reference in content.references
     )
     content = content._replace(references=references)
-    source = SchemaWithReferences(content, _collect_referenced_schemas(state, content))
-    size_bytes = sum(len(dependency.text.encode()) for _, dependency in source.referenced)
+    resolved_schema = SchemaWithReferences(content, _collect_referenced_schemas(state, content))
+    size_bytes = sum(len(dependency.text.encode()) for _, dependency in resolved_schema.referenced)
     if size_bytes > REFERENCED_BYTES_MAX:
         raise StreamlogError(
             Reason.SCHEMA_TOO_LARGE,
             f"the schemas that this one refers to have {size_bytes:,} bytes, and at most"
             f" {REFERENCED_BYTES_MAX:,} are allowed; refer to fewer or smaller schemas",
         )
-    if any(dependency.schema_type != content.schema_type for _, dependency in source.referenced):
+    if any(
+        dependency.schema_type != content.schema_type
+        for _, dependency in resolved_schema.referenced
+    ):
         raise invalid_schema_error("it refers to a schema of another type; give all the same type")
-    return source
+    return resolved_schema
 
 
 def check_size(text: str) -> None:
@@ -149,12 +155,12 @@ def _collect_referenced_schemas(
     def visit(
         referrer: SchemaContent,
     ) -> None:  # REFERENCES_MAX bounds the depth of stored schemas.
-        for _, subject, number in referrer.references:
-            if (subject, number) not in contents_by_version:
-                version = state.versions.get((subject, number))
+        for _, subject, version_number in referrer.references:
+            if (subject, version_number) not in contents_by_version:
+                version = state.versions.get((subject, version_number))
                 assert version is not None
                 visit(referenced_content := state.schema_content_by_id(version.schema_id))
-                contents_by_version[subject, number] = referenced_content
+                contents_by_version[subject, version_number] = referenced_content
                 _check_reference_count(len(contents_by_version))
 
     visit(content)

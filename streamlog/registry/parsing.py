@@ -26,7 +26,7 @@ from streamlog.v1 import schema_service_pb2 as pb
 CACHED_BYTES_MAX: Final = 4 << 20
 """The most schema text that is cached. A parsed schema takes many times the memory of its text."""
 COMPARED_BYTES_MAX: Final = 4 << 20
-"""The most text of earlier versions that one job of a transitive compatibility check holds."""
+"""The most schema text of earlier versions that a transitive compatibility check compares at once."""
 
 ResultT = TypeVar("ResultT")
 _CacheKey = tuple[int, str, tuple[tuple[str, bytes], ...]]
@@ -238,10 +238,10 @@ def _parse_content(content: SchemaContent, references: dict[str, Schema]) -> Sch
 
 
 def _find_incompatibilities(
-    level: str, new_schema: Schema, newest_first: dict[str, Schema]
+    level_name: str, new_schema: Schema, earlier_schemas_newest_first: dict[str, Schema]
 ) -> list[str]:
-    names = list(reversed(newest_first))
-    earlier_schemas = [newest_first[name] for name in names]
+    version_labels = list(reversed(earlier_schemas_newest_first))
+    earlier_schemas = [earlier_schemas_newest_first[name] for name in version_labels]
     return schemas.incompatibilities(
-        schemas.Compatibility(level), new_schema, earlier_schemas, names
+        schemas.Compatibility(level_name), new_schema, earlier_schemas, version_labels
     )

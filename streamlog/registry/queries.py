@@ -76,11 +76,13 @@ async def list_schema_uses(
     """Return a page of the subject versions that use the requested schema id."""
     state = await context.current_state()
     await _check_may_read_schema(context, state, request.schema_id)
-    uses = state.versions_with_schema(request.schema_id, _parse_page_token(request.page_token))
-    page, token = await _page_of_permitted_versions(
-        context, Operation.READ, uses, request.include_deleted
+    versions_using_schema = state.versions_with_schema(
+        request.schema_id, _parse_page_token(request.page_token)
     )
-    return pb.ListSchemaUsesResponse(versions=page, next_page_token=token)
+    page, next_page_token = await _page_of_permitted_versions(
+        context, Operation.READ, versions_using_schema, request.include_deleted
+    )
+    return pb.ListSchemaUsesResponse(versions=page, next_page_token=next_page_token)
 
 
 async def list_subjects(context: RegistryCallContext, request: pb.ListSubjectsRequest) -> object:
@@ -96,10 +98,10 @@ async def list_subjects(context: RegistryCallContext, request: pb.ListSubjectsRe
         max(subject_versions, key=lambda version: (not version.deleted, version.number))
         for _, subject_versions in groupby(versions, attrgetter("subject"))
     )
-    page, token = await _page_of_permitted_versions(
+    page, next_page_token = await _page_of_permitted_versions(
         context, Operation.DESCRIBE, latest_versions, request.include_deleted
     )
-    return pb.ListSubjectsResponse(latest_versions=page, next_page_token=token)
+    return pb.ListSubjectsResponse(latest_versions=page, next_page_token=next_page_token)
 
 
 async def list_versions(
@@ -132,10 +134,12 @@ async def list_referrers(context: RegistryCallContext, request: pb.ListReferrers
     state = await context.current_state()
     response = pb.ListReferrersResponse()
     version = lookups.version_of(state, request.subject, request.version)
-    for count, schema_id in enumerate(state.referrers_of(version), start=1):
-        if not all(use.deleted for use in state.versions_with_schema(schema_id)):
+    for scanned_count, schema_id in enumerate(state.referrers_of(version), start=1):
+        if not all(
+            using_version.deleted for using_version in state.versions_with_schema(schema_id)
+        ):
             response.schema_ids.append(schema_id)
-        if count % VERSIONS_PER_YIELD == 0:
+        if scanned_count % VERSIONS_PER_YIELD == 0:
             await asyncio.sleep(0)
     return response
 
@@ -202,8 +206,12 @@ async def _page_of_permitted_versions(
 
 
 def _parse_page_token(token: str) -> tuple[str, int]:
-    number, _, subject = (token or "0.").partition(".")
-    if not (number.isascii() and number.isdigit() and len(number) <= 10):
+    version_number_text, _, subject = (token or "0.").partition(".")
+    if not (
+        version_number_text.isascii()
+        and version_number_text.isdigit()
+        and len(version_number_text) <= 10
+    ):
         error_message = f"page_token is {token[:50]!r}; give a page's next_page_token"
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-    return subject, int(number)
+    return subject, int(version_number_text)

@@ -38,9 +38,12 @@ from streamlog.v1 import schema_service_pb2 as pb
 SERVICE: Final = "streamlog.v1.SchemaService"
 REQUEST_BYTES_MAX: Final = 2 * SCHEMA_BYTES_MAX
 CALL_OVERHEAD_BYTES: Final = 64 << 10
-"""The bytes that each call counts toward `CALLS_BYTES_MAX`, in addition to its request."""
+"""The fixed size that each registry call counts toward `CALLS_BYTES_MAX`, besides its request's size."""
 CALLS_BYTES_MAX: Final = 64 << 20
-"""The total size of the calls in progress at the leader, which users share: about 1,000 small calls."""
+"""The limit on the total size of the calls in progress at the schema registry's leader.
+
+Users share it. It allows about 1,000 small calls.
+"""
 
 _HandlerByMethod = dict[str, Callable[[RegistryCallContext, Any], Awaitable[object]]]
 _CHANGE_HANDLERS: Final[_HandlerByMethod] = {
@@ -69,9 +72,11 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         super().__init__("schemas", view, calls, registry, VERSION_WITH_SCHEMA_REGISTRY)
         self._parser = registry.parser
         self._request_bytes_limit = SharedLimit(CALLS_BYTES_MAX)
-        for name in _HANDLERS:
+        for method_name in _HANDLERS:
             calls.register_with_owner(
-                name, _message_class(name, "Request"), partial(self._handle_at_leader, name)
+                method_name,
+                _message_class(method_name, "Request"),
+                partial(self._handle_at_leader, method_name),
             )
 
     def service(self, handlers: HandlerFactory) -> Service:
@@ -98,12 +103,15 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
 
         async def resolved(schema: pb.Schema) -> SchemaContent:
             content = SchemaContent.from_proto(schema)
-            for _, subject, number in content.references:
-                if (subject, number) not in contents_by_version:
+            for _, subject, version_number in content.references:
+                if (subject, version_number) not in contents_by_version:
                     response = await self._call_as_node(
-                        "GetSubjectVersion", subject=subject, version=number, include_deleted=True
+                        "GetSubjectVersion",
+                        subject=subject,
+                        version=version_number,
+                        include_deleted=True,
                     )
-                    contents_by_version[subject, number] = await resolved(response.schema)
+                    contents_by_version[subject, version_number] = await resolved(response.schema)
             return content
 
         content = await resolved(
@@ -111,28 +119,35 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
         )
         return lookups.SchemaWithReferences(content, tuple(contents_by_version.items()))
 
-    async def _call_as_node(self, name: str, **fields: object) -> Any:
+    async def _call_as_node(self, method_name: str, **fields: object) -> Any:
         """Call a registry method on behalf of this node, not of a user, so that no ACLs are checked."""
-        return await self._call_registry(name, _message_class(name, "Request")(**fields), None)
+        return await self._call_registry(
+            method_name, _message_class(method_name, "Request")(**fields), None
+        )
 
-    async def _call_registry(self, name: str, request: Message, owner: Owner | None) -> Any:
+    async def _call_registry(self, method_name: str, request: Message, owner: Owner | None) -> Any:
         """Send a request to the registry's leader, and return the response.
 
         The first change creates the registry's topic. Until then, this node answers queries itself, as
         an empty registry would.
         """
         self._check_cluster_version()
-        if name not in _CHANGE_HANDLERS and await self._coordinators.topic.find_existing() is None:
-            return await self._handle_at_leader(name, None, request, owner)
+        if (
+            method_name not in _CHANGE_HANDLERS
+            and await self._coordinators.topic.find_existing() is None
+        ):
+            return await self._handle_at_leader(method_name, None, request, owner)
         registry_partition = await self._partition_of("")
         return await self._call_coordinator(
-            registry_partition, name, request, _message_class(name, "Response"), owner
+            registry_partition, method_name, request, _message_class(method_name, "Response"), owner
         )
 
-    async def _forward_client_call(self, name: str, call: IncomingCall, data: bytes) -> bytes:
-        request = parse(_message_class(name, "Request"), data)
+    async def _forward_client_call(
+        self, method_name: str, call: IncomingCall, data: bytes
+    ) -> bytes:
+        request = parse(_message_class(method_name, "Request"), data)
         request.DiscardUnknownFields()
-        _check_request(name, request)
+        _check_request(method_name, request)
         if isinstance(request, pb.RegisterSchemaRequest) and request.version:
             # An older leader would ignore the number.
             require_cluster_version(
@@ -141,7 +156,7 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
                 VERSION_WITH_EXPLICIT_SCHEMA_NUMBERS,
             )
         try:
-            response: Message = await self._call_registry(name, request, owner_of(call))
+            response: Message = await self._call_registry(method_name, request, owner_of(call))
         except StreamlogError as error:
             if error.reason is Reason.PERMISSION_DENIED and isinstance(call.permit, UserPermit):
                 call.permit.audit_denial(error)
@@ -150,7 +165,7 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
 
     async def _handle_at_leader(
         self,
-        name: str,
+        method_name: str,
         local_partition: LocalPartition | None,
         request: Message,
         owner: Owner | None,
@@ -163,12 +178,12 @@ class SchemaService(CoordinatorForwarder[RegistryCoordinator]):
             error_message = f"the registry has too many calls in progress{self._request_bytes_limit.describe_user_share(user)}"
             raise StreamlogError(Reason.OVERLOADED, error_message, retry_after_ms=100)
         with self._request_bytes_limit.holding(user, size_bytes):
-            return await _HANDLERS[name](context, request)
+            return await _HANDLERS[method_name](context, request)
 
 
 def _message_class(method: str, suffix: str) -> type[Message]:
-    kind: type[Message] = getattr(pb, method + suffix)
-    return kind
+    message_class: type[Message] = getattr(pb, method + suffix)
+    return message_class
 
 
 def _check_request(method: str, request: Any) -> None:

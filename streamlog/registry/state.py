@@ -148,7 +148,7 @@ class RegistryState(NamedTuple):
     versions_by_schema: SortedItems[RegistryVersionEntry]
     reference_links: SortedItems[_ReferenceIndexEntry]
     bytes_by_user: Mapping[str, int]
-    """The bytes that each user holds of the registry's size."""
+    """The bytes that each user's schemas, versions and settings count toward the registry's size limit."""
 
     def schema_content_by_id(self, schema_id: int) -> SchemaContent:
         """Return the schema with this id, which must exist."""
@@ -207,7 +207,10 @@ class RegistryState(NamedTuple):
 
 
 Command = Callable[[RegistryState], CommandDecision[RegistryChange]]
-"""A function of `decisions` with all arguments bound except the state."""
+"""A registry command: a function that takes the current state and decides which records to append.
+
+It is a function of `decisions` with all arguments bound except the state.
+"""
 
 
 class RegistryMachine(StateMachine[RegistryState, Command, RegistryChange]):
@@ -303,27 +306,27 @@ def _add_to_user_bytes(state: RegistryState, user: str, size_bytes: int) -> Regi
 
 
 def _with_schema(state: RegistryState, entry: RegistrySchemaEntry) -> RegistryState:
-    links = state.reference_links
-    for link in _reference_index_entries(entry):
-        links = links.with_item(link)
+    reference_index = state.reference_links
+    for index_entry in _reference_index_entries(entry):
+        reference_index = reference_index.with_item(index_entry)
     return _add_to_user_bytes(state, entry.user, entry.content.size_bytes())._replace(
         last_schema_id=max(state.last_schema_id, entry.schema_id),
         schemas=state.schemas.with_item(entry),
         schemas_by_content=state.schemas_by_content.with_item(entry),
-        reference_links=links,
+        reference_links=reference_index,
     )
 
 
 def _without_schema(state: RegistryState, schema_id: int) -> RegistryState:
     entry = state.schemas.get(schema_id)
-    links = state.reference_links
+    reference_index = state.reference_links
     assert entry is not None
-    for link in _reference_index_entries(entry):
-        links = links.without(link)
+    for index_entry in _reference_index_entries(entry):
+        reference_index = reference_index.without(index_entry)
     return _add_to_user_bytes(state, entry.user, -entry.content.size_bytes())._replace(
         schemas=state.schemas.without(entry),
         schemas_by_content=state.schemas_by_content.without(entry),
-        reference_links=links,
+        reference_links=reference_index,
     )
 
 

@@ -36,9 +36,15 @@ from streamlog.v1.record_pb2 import RecordSet
 
 ON_LOOP_RECORDS_MAX: Final = 200
 ON_LOOP_BYTES_MAX: Final = 64 << 10
-"""The largest batch whose schema ids are found on the event loop, which costs less than a thread."""
+"""The largest batch, in bytes after decompression, whose schema ids are read on the event loop.
+
+For such a batch, that costs less than passing the work to a thread.
+"""
 PAYLOAD_BYTES_PER_JOB: Final = 32 << 10
-"""The payload bytes that one job validates. That takes a few milliseconds, unless one is larger."""
+"""About how many bytes of keys or values one job on the worker validates against a schema.
+
+That takes a few milliseconds, unless a single key or value is larger.
+"""
 PAYLOAD_OVERHEAD_BYTES: Final = 32
 ID_CACHE_BYTES_MAX: Final = 8 << 20
 BYTES_PER_CACHED_ID: Final = 100
@@ -55,7 +61,10 @@ class _KeysOrValuesBySchemaId(NamedTuple):
     checks_payloads: bool
     records: Sequence[KeyAndValue]
     indexes: dict[int | None, list[int]]
-    """The indexes of the records. The id is None for those that have no header."""
+    """The indexes of the records, by the schema id at the start of their key or value.
+
+    The id is None for those that do not start with a schema id.
+    """
 
 
 class _Violation(NamedTuple):
@@ -64,7 +73,7 @@ class _Violation(NamedTuple):
     index_: int
     part: RecordPart
     problem: str
-    """The end of a sentence about the key or the value."""
+    """What is wrong with the key or value, worded to follow "its key" or "its value" in the error message."""
     schema_id: int | None = None
     field: str = ""
 
@@ -88,7 +97,10 @@ class SchemaValidator:
     def __init__(self, registry: SchemaService, worker: ComputeWorker, tasks: TaskOwner) -> None:
         self._worker = worker
         self._parser = CachingSchemaParser(worker, tasks)
-        """A parser apart from the registry's own, so that registrations never wait for producers."""
+        """The schema parser for validating records.
+
+        It is separate from the registry's own parser, so that registrations never wait for producers.
+        """
         self._ids_by_subject = RegistryLookupCache(
             registry.schema_ids_of,
             lambda ids: ENTRY_OVERHEAD_BYTES + BYTES_PER_CACHED_ID * len(ids),
@@ -111,28 +123,28 @@ class SchemaValidator:
         chunks = _iterate_record_chunks(draft)
         chunk_start_index = 0
         while chunk_start_index < draft.record_count:
-            columns = await self._run_on_loop_or_worker(
+            key_and_value_groups = await self._run_on_loop_or_worker(
                 lambda: _group_by_schema_id(topic, next(chunks)), on_loop=is_small
             )
-            async with aclosing(self._find_violations(topic, columns)) as violations:
+            async with aclosing(self._find_violations(topic, key_and_value_groups)) as violations:
                 async for violation in violations:
                     index = chunk_start_index + violation.index_
                     record_label = f"the record at index {index} of the batch"
                     raise violation.error(topic, record_label, index)
-            chunk_start_index += len(columns[0].records)
+            chunk_start_index += len(key_and_value_groups[0].records)
 
     async def find_invalid_records(
         self, topic: Topic, records: Sequence[KeyAndValue], record_label: str = "the record"
     ) -> dict[int, StreamlogError]:
         """Return an error for each record that fails the topic's schema validation, by its index."""
         is_small = len(records) <= ON_LOOP_RECORDS_MAX
-        columns = await self._run_on_loop_or_worker(
+        key_and_value_groups = await self._run_on_loop_or_worker(
             partial(_group_by_schema_id, topic, records), on_loop=is_small
         )
         try:
             return {
                 violation.index_: violation.error(topic, record_label)
-                async for violation in self._find_violations(topic, columns)
+                async for violation in self._find_violations(topic, key_and_value_groups)
             }
         except StreamlogError as error:
             return dict.fromkeys(range(len(records)), error)
@@ -143,32 +155,38 @@ class SchemaValidator:
         return work() if on_loop else await self._worker.run(work)
 
     async def _find_violations(
-        self, topic: Topic, columns: list[_KeysOrValuesBySchemaId]
+        self, topic: Topic, key_and_value_groups: list[_KeysOrValuesBySchemaId]
     ) -> AsyncGenerator[_Violation, None]:
-        for column in columns:
-            part = column.part
-            subject = f"{topic.name}-{column.part}"
-            used_schema_ids = {schema_id for schema_id in column.indexes if schema_id is not None}
+        for keys_or_values in key_and_value_groups:
+            part = keys_or_values.part
+            subject = f"{topic.name}-{keys_or_values.part}"
+            used_schema_ids = {
+                schema_id for schema_id in keys_or_values.indexes if schema_id is not None
+            }
             registered_ids = (
                 await self._ids_by_subject.get(subject, used_schema_ids.issubset)
                 if used_schema_ids
                 else used_schema_ids
             )
-            for schema_id, indexes in column.indexes.items():
+            for schema_id, indexes in keys_or_values.indexes.items():
                 if schema_id is None or schema_id not in registered_ids:
                     problem = _describe_unregistered_id(
                         subject, schema_id, has_versions=bool(registered_ids)
                     )
                     for index in indexes:
                         yield _Violation(index, part, problem, schema_id)
-                elif column.checks_payloads:
+                elif keys_or_values.checks_payloads:
                     schema = await self._parser.parse(await self._schemas_by_id.get(schema_id))
                     remaining_indexes = indexes[::-1]
                     while remaining_indexes:
-                        check = partial(
-                            _validate_next_payloads, column, schema_id, schema, remaining_indexes
+                        validate_payloads = partial(
+                            _validate_next_payloads,
+                            keys_or_values,
+                            schema_id,
+                            schema,
+                            remaining_indexes,
                         )
-                        for violation in await self._parser.run_on_worker(check):
+                        for violation in await self._parser.run_on_worker(validate_payloads):
                             yield violation
 
 
@@ -203,29 +221,29 @@ def _group_by_schema_id(
 
     Keys or values that the topic does not validate are skipped.
     """
-    columns = []
+    key_and_value_groups = []
     config = topic.config
-    levels: dict[RecordPart, str] = {
+    validation_level_by_part: dict[RecordPart, str] = {
         "key": config.key_schema_validation,
         "value": config.value_schema_validation,
     }
-    for part, level in levels.items():
+    for part, level in validation_level_by_part.items():
         if level == "none":
             continue
         indexes_by_header: dict[bytes, list[int]] = {}
         for index, record in enumerate(records):
-            if (header := getattr(record, part)[:HEADER_BYTES]) or record.HasField(part):
-                indexes_by_header.setdefault(header, []).append(index)
+            if (schema_id_header := getattr(record, part)[:HEADER_BYTES]) or record.HasField(part):
+                indexes_by_header.setdefault(schema_id_header, []).append(index)
         indexes_by_schema_id: dict[int | None, list[int]] = {}
-        for header, record_indexes in indexes_by_header.items():
-            split = split_header(header)
-            indexes_by_schema_id.setdefault(None if split is None else split[0], []).extend(
-                record_indexes
-            )
-        columns.append(
+        for schema_id_header, record_indexes in indexes_by_header.items():
+            schema_id_and_rest = split_header(schema_id_header)
+            indexes_by_schema_id.setdefault(
+                None if schema_id_and_rest is None else schema_id_and_rest[0], []
+            ).extend(record_indexes)
+        key_and_value_groups.append(
             _KeysOrValuesBySchemaId(part, level == "payload", records, indexes_by_schema_id)
         )
-    return columns
+    return key_and_value_groups
 
 
 def _describe_unregistered_id(subject: str, schema_id: int | None, *, has_versions: bool) -> str:
@@ -245,7 +263,10 @@ def _describe_unregistered_id(subject: str, schema_id: int | None, *, has_versio
 
 
 def _validate_next_payloads(
-    column: _KeysOrValuesBySchemaId, schema_id: int, schema: Schema, remaining_indexes: list[int]
+    keys_or_values: _KeysOrValuesBySchemaId,
+    schema_id: int,
+    schema: Schema,
+    remaining_indexes: list[int],
 ) -> list[_Violation]:
     """Validate some of the remaining records against a schema, and return the violations.
 
@@ -254,9 +275,9 @@ def _validate_next_payloads(
     violations = []
     room_bytes = PAYLOAD_BYTES_PER_JOB
     while remaining_indexes and room_bytes > 0:
-        payload = getattr(column.records[index := remaining_indexes.pop()], column.part)[
-            HEADER_BYTES:
-        ]
+        payload = getattr(
+            keys_or_values.records[index := remaining_indexes.pop()], keys_or_values.part
+        )[HEADER_BYTES:]
         room_bytes -= len(payload) + PAYLOAD_OVERHEAD_BYTES
         try:
             schema.validate(payload)
@@ -265,7 +286,9 @@ def _validate_next_payloads(
             problem = (
                 f"does not match the schema with the id {schema_id}: {location} {error.problem}"
             )
-            violations.append(_Violation(index, column.part, problem, schema_id, error.field))
+            violations.append(
+                _Violation(index, keys_or_values.part, problem, schema_id, error.field)
+            )
     return violations
 
 

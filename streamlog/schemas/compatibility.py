@@ -35,7 +35,7 @@ def incompatibilities(
     level: Compatibility,
     new_schema: Schema,
     earlier_schemas: Sequence[Schema],
-    names: Sequence[str] = (),
+    version_names: Sequence[str] = (),
 ) -> list[str]:
     """Return the reasons why a new schema breaks a compatibility level.
 
@@ -46,20 +46,24 @@ def incompatibilities(
         level: The rule to apply.
         new_schema: The schema to be registered.
         earlier_schemas: The subject's versions, oldest first.
-        names: The names of those versions in messages, such as "version 3".
+        version_names: The names of those versions in messages, such as "version 3".
     """
     if level == Compatibility.NONE:
         return []
     budget = StepBudget(CHECK_STEPS_MAX)
     versions = list(
-        zip(earlier_schemas, names or ["the earlier schema"] * len(earlier_schemas), strict=True)
+        zip(
+            earlier_schemas,
+            version_names or ["the earlier schema"] * len(earlier_schemas),
+            strict=True,
+        )
     )
-    for old_schema, name in reversed(versions if level.transitive else versions[-1:]):
+    for old_schema, version_name in reversed(versions if level.transitive else versions[-1:]):
         try:
-            problems = _compare_with_version(level, new_schema, old_schema, name, budget)
+            problems = _compare_with_version(level, new_schema, old_schema, version_name, budget)
         except LimitExceeded as error:
             advice = "Simplify the schema, or use a compatibility level that checks less."
-            return [f"The comparison with {name} {error}. {advice}"]
+            return [f"The comparison with {version_name} {error}. {advice}"]
         if problems:
             return list(dict.fromkeys(problems))[:PROBLEMS_MAX]
     return []

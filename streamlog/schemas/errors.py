@@ -42,7 +42,10 @@ class InvalidPayload(ValueError):
 
 def format_field_path(path: Iterable[str | int]) -> str:
     """Format the path to a field as text, such as `items[2].price`."""
-    parts = (f"[{step}]" if isinstance(step, int) else f".{step}" for step in path)
+    parts = (
+        f"[{path_element}]" if isinstance(path_element, int) else f".{path_element}"
+        for path_element in path
+    )
     return shorten("".join(parts).removeprefix("."))
 
 

@@ -1,4 +1,4 @@
-"""Reads and writes strict JSON whose nesting is within the limit."""
+"""Reads and writes strict JSON for schemas and payloads, and refuses nesting deeper than DEPTH_MAX."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ _DIGITS_MAX: Final = 400
 class InvalidJson(Exception):
     """A text is not valid JSON, or exceeds a limit.
 
-    The message has no subject, so the caller can put a name for the text in front of it.
+    The message is the end of a sentence, such as "is not JSON", so the caller can put a name for the
+    text in front of it.
     """
 
 
@@ -101,15 +102,15 @@ def from_base64(text: str) -> bytes:
 
 
 def _check_depth(value: Any) -> None:
-    level = [value] if isinstance(value, dict | list) else []
+    containers_at_depth = [value] if isinstance(value, dict | list) else []
     for _ in range(DEPTH_MAX):
-        level = [
+        containers_at_depth = [
             child
-            for parent in level
+            for parent in containers_at_depth
             for child in (parent.values() if isinstance(parent, dict) else parent)
             if isinstance(child, dict | list)
         ]
-        if not level:
+        if not containers_at_depth:
             return
     raise InvalidJson(_TOO_DEEP_PROBLEM)
 

@@ -11,11 +11,11 @@ from typing import Final
 DEPTH_MAX: Final = 100
 """The most levels of nesting in a schema, in a comparison of two schemas, and in a payload."""
 CHECK_STEPS_MAX: Final = 500_000
-"""The most steps of one compatibility check, over all the versions that it compares."""
+"""The most units of work (`StepBudget` steps) of one compatibility check, over all compared versions."""
 PROBLEMS_MAX: Final = 20
 """The most incompatibilities that one check reports."""
 PAYLOAD_STEPS_MAX: Final = 2_000_000
-"""The most steps that reading or writing one payload may take."""
+"""The most units of work (`StepBudget` steps) that decoding or encoding one payload may take."""
 PAYLOAD_STEPS_BASE: Final = 256
 PAYLOAD_STEPS_PER_BYTE: Final = 16
 
@@ -23,8 +23,9 @@ PAYLOAD_STEPS_PER_BYTE: Final = 16
 class LimitExceeded(Exception):
     """Processing a schema or a payload was stopped, because it took too many steps or nested too deep.
 
-    The message names the limit, and has no subject, which the caller adds. This is not an
-    `InvalidPayload`, so that code that tries the branches of a union does not take it for a mismatch.
+    The message names the limit. It is the end of a sentence, such as "takes more than …", and the
+    caller adds the beginning. This is not an `InvalidPayload`, so that code that tries the branches of
+    a union does not take it for a mismatch.
     """
 
 

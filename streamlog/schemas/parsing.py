@@ -1,4 +1,4 @@
-"""Checks the limits that all formats share, and hands a schema's text to its format."""
+"""Parses a schema's text with the parser for its format, and checks the limits that all formats share."""
 
 from __future__ import annotations
 

@@ -50,9 +50,15 @@ class Schema(ABC):
     canonical: str
     """The text that the registry stores and returns. Layout does not affect it."""
     normalized: str
-    """The text for `normalize=true`, which is the same for any layout or insignificant order."""
+    """The schema's text in a form that is the same for any layout or insignificant order of its parts.
+
+    The registry uses it for requests with `normalize=true`.
+    """
     flaw: str = ""
-    """Why the schema is invalid although it can be used. `parse` describes such schemas."""
+    """The error message for an invalid Avro default that lenient parsing has tolerated, or "" if none.
+
+    Such a schema is invalid, but can be used. `parse` describes it under `lenient`.
+    """
 
     def __init__(self, references: Mapping[str, Self]) -> None:
         self.references = dict(references)
@@ -105,10 +111,10 @@ class Schema(ABC):
             InvalidPayload: The value does not match the schema, or it exceeds a limit.
         """
 
-    def decode_message(self, payload: bytes, kind: Any) -> Any:
+    def decode_message(self, payload: bytes, generated_class: Any) -> Any:
         """Return a payload as an instance of a generated Protobuf class. Raises InvalidPayload."""
         del payload
-        name = kind.DESCRIPTOR.full_name
+        name = generated_class.DESCRIPTOR.full_name
         raise InvalidPayload(f"has a schema of the type {self.schema_type}, so it is not a {name}")
 
     def validate(self, payload: bytes) -> None:
@@ -124,14 +130,16 @@ class Schema(ABC):
         """
 
 
-def check_size(text: str, subject: str) -> None:
+def check_size(text: str, text_description: str) -> None:
     """Raise `InvalidSchema` unless a text is valid Unicode within the size limit."""
     try:
-        size = len(text.encode())
+        size_bytes = len(text.encode())
     except UnicodeEncodeError as error:
-        raise InvalidSchema(f"{subject} is not valid Unicode at character {error.start}.") from None
-    if size > SCHEMA_BYTES_MAX:
         raise InvalidSchema(
-            f"{subject} has {size:,} bytes, and the limit is {SCHEMA_BYTES_MAX:,}. "
+            f"{text_description} is not valid Unicode at character {error.start}."
+        ) from None
+    if size_bytes > SCHEMA_BYTES_MAX:
+        raise InvalidSchema(
+            f"{text_description} has {size_bytes:,} bytes, and the limit is {SCHEMA_BYTES_MAX:,}. "
             "Split it into schemas that refer to each other."
         )

@@ -21,10 +21,14 @@ class ByteBudget:
 
     def __init__(self, limit: int) -> None:
         self.wait_count = 0
-        """How many calls of `take` had to wait."""
+        """How many calls of `take` have had to wait for bytes to become free, since the budget was created.
+        """
         self._bytes_by_user = SharedLimit(limit)
         self._waiters: dict[str, deque[tuple[int, asyncio.Future[None]]]] = {}
-        """The waiting calls of each user, with the users in turn order. No queue is empty."""
+        """The size and the future of each waiting `take`, by user, with the users in round-robin order.
+
+        A user without waiting calls has no entry.
+        """
 
     @property
     def limit(self) -> int:
@@ -49,9 +53,11 @@ class ByteBudget:
 
     async def take(self, size: int, user: str = ANONYMOUS) -> None:
         """Reserve `size` bytes, waiting until they are available. A cancelled call reserves nothing."""
-        shares = self._bytes_by_user
-        if (not self._waiters and shares.used + size <= shares.limit) or self.fits(size, user):
-            shares.take(user, size)
+        bytes_by_user = self._bytes_by_user
+        if (not self._waiters and bytes_by_user.used + size <= bytes_by_user.limit) or self.fits(
+            size, user
+        ):
+            bytes_by_user.take(user, size)
             return
         self.wait_count += 1
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -82,10 +88,10 @@ class ByteBudget:
             self._serve_waiters()
 
     def _has_room(self, size: int, user: str) -> bool:
-        shares = self._bytes_by_user
-        if shares.used == 0 or shares.used + size <= shares.limit:
+        bytes_by_user = self._bytes_by_user
+        if bytes_by_user.used == 0 or bytes_by_user.used + size <= bytes_by_user.limit:
             return True
-        return shares.available_to(user) >= max(size, 1)
+        return bytes_by_user.available_to(user) >= max(size, 1)
 
     def _may_be_served_next(self, user: str) -> bool:
         """Return whether this user may be served ahead of the other waiting users.
@@ -100,16 +106,16 @@ class ByteBudget:
 
     def _serve_waiters(self) -> None:
         while self._waiters and (user := self._next_user_to_serve()) is not None:
-            queue = self._waiters[user]
-            size, waiter = queue.popleft()
-            is_served = not waiter.done()
-            if is_served or not queue:
+            user_waiters = self._waiters[user]
+            size, waiter = user_waiters.popleft()
+            is_still_waiting = not waiter.done()
+            if is_still_waiting or not user_waiters:
                 del self._waiters[user]
-            if is_served:
+            if is_still_waiting:
                 self._bytes_by_user.take(user, size)
                 waiter.set_result(None)
-                if queue:
-                    self._waiters[user] = queue
+                if user_waiters:
+                    self._waiters[user] = user_waiters
 
     def _next_user_to_serve(self) -> str | None:
         """Return a user whose oldest waiting `take` can now be granted or was cancelled, or None."""

@@ -56,5 +56,7 @@ class CountedCall:
     def __enter__(self) -> None:
         pass
 
-    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+    def __exit__(
+        self, exception_type: object, error: BaseException | None, traceback: object
+    ) -> None:
         self.end(error)

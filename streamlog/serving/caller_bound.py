@@ -1,4 +1,4 @@
-"""Binds a service to its caller.
+"""Provides the base class for services whose responses depend on who calls, and on which listener.
 
 Such a service returns only addresses that clients of the caller's listener can reach, and only
 topics and consumer groups that the caller may see.

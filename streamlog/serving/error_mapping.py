@@ -20,7 +20,7 @@ from streamlog.v1 import error_pb2
 logger = logging.getLogger(__name__)
 
 PARTITIONS_NAMED_MAX: Final = 100
-"""The maximum number of partitions in an error's metadata, which must fit into a trailer."""
+"""The most partitions that an error's metadata lists, because that must fit into a gRPC trailer."""
 
 MessageT = TypeVar("MessageT", bound=Message)
 
@@ -100,9 +100,11 @@ def to_proto(error: StreamlogError) -> error_pb2.Error:
 
 def from_proto(error: error_pb2.Error) -> StreamlogError:
     """Convert an error that another node has sent to a StreamlogError."""
-    values = dict(sorted(error.metadata.items()))
-    after_ms = error.retry_after_ms
-    return StreamlogError(Reason[error.reason], error.message, values, retry_after_ms=after_ms)
+    metadata = dict(sorted(error.metadata.items()))
+    retry_after_ms = error.retry_after_ms
+    return StreamlogError(
+        Reason[error.reason], error.message, metadata, retry_after_ms=retry_after_ms
+    )
 
 
 def parse(kind: type[MessageT], data: bytes) -> MessageT:

@@ -45,18 +45,18 @@ class HandlerFactory:
 
     def unary_with_call(
         self,
-        kind: type[RequestT],
+        request_class: type[RequestT],
         method: Callable[[IncomingCall, RequestT], Awaitable[Message]],
         *,
         early: bool = False,
     ) -> UnaryHandler:
-        """Wrap a method that takes the `IncomingCall` and a request of class `kind` as a gRPC handler.
+        """Wrap a method that takes the `IncomingCall` and a request of class `request_class` as a gRPC handler.
 
         With `early`, the handler accepts calls even before `start_accepting`.
         """
 
         async def handle(call: IncomingCall, data: bytes) -> bytes:
-            return (await method(call, parse(kind, data))).SerializeToString()
+            return (await method(call, parse(request_class, data))).SerializeToString()
 
         return self.unary_of_bytes(handle, early=early)
 

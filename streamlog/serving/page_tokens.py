@@ -13,7 +13,7 @@ def encode_token(name: str) -> str:
     return base64.urlsafe_b64encode(name.encode()).decode()
 
 
-def decode_token(token: str, call: str) -> str | None:
+def decode_token(token: str, method_name: str) -> str | None:
     """Return the last name of the previous page from a page token, or None if the token is empty.
 
     Raises INVALID_REQUEST for an invalid token.
@@ -25,7 +25,7 @@ def decode_token(token: str, call: str) -> str | None:
     except (binascii.Error, ValueError) as error:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"page_token {token!r} was not returned by {call}",
+            f"page_token {token!r} was not returned by {method_name}",
         ) from error
 
 

@@ -40,7 +40,10 @@ class ResultSender(Generic[ResultT]):
         self._send_task: asyncio.Task[None] | None = None
         self._results_sent_wakeup = Wakeup()
         self._cancel_scope: asyncio.Timeout | None = None
-        """A timeout around the call. A failed sender makes it expire, which interrupts the reader."""
+        """An `asyncio.timeout` without a deadline around the whole call, which is used to abort the call.
+
+        If sending fails, the send task makes it expire, which interrupts the reading of requests.
+        """
         self._send_error: Exception | None = None
 
     async def serve(self, reader: Awaitable[None]) -> None:

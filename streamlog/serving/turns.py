@@ -15,13 +15,15 @@ from typing import TypeVar
 ClientT = TypeVar("ClientT")
 
 
-def oldest_client_of_busiest_address(addresses: Mapping[ClientT, str]) -> ClientT:
+def oldest_client_of_busiest_address(address_by_client: Mapping[ClientT, str]) -> ClientT:
     """Choose a client to disconnect: the oldest one from the IP address with the most clients.
 
-    `addresses` maps each client to its address, oldest first.
+    `address_by_client` maps each client to its address, oldest first.
     """
-    ((busiest, _),) = Counter(addresses.values()).most_common(1)
-    return next(client for client, address in addresses.items() if address == busiest)
+    ((busiest_address, _),) = Counter(address_by_client.values()).most_common(1)
+    return next(
+        client for client, address in address_by_client.items() if address == busiest_address
+    )
 
 
 class PerAddressSemaphore:
@@ -84,7 +86,7 @@ class PerAddressSemaphore:
                 waiter.set_result(None)
 
     def _remove_waiter(self, address: str, waiter: asyncio.Future[None]) -> None:
-        if (line := self._waiters_by_address.get(address)) is not None:
-            line.pop(waiter, None)
-            if not line:
+        if (address_waiters := self._waiters_by_address.get(address)) is not None:
+            address_waiters.pop(waiter, None)
+            if not address_waiters:
                 del self._waiters_by_address[address]

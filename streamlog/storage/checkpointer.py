@@ -59,12 +59,13 @@ class Checkpointer:
         self._serialized_groups: dict[GroupId, bytes] = {}
         self._changed_groups: dict[GroupId, None] = {}
         self.deleted_groups: dict[GroupId, None] = {}
-        """Groups whose deletion is journalled but whose directories may still exist."""
+        """The Raft groups whose deletion is in the journal, but whose directories may still exist."""
         self.peer_journals: dict[NodeId, PeerJournalPosition] = {}
         """How far each other node has reported its journal to be durable. Checkpoints store this."""
         self.outdated_lsn = 0
-        """An LSN of this node's journal that other nodes have seen but that this directory lacks,
-        or 0.
+        """An LSN of this node's journal that other nodes have seen, but that this data directory lacks, or 0.
+
+        A value other than 0 means that the directory is outdated, for example because it is an old copy.
         """
         self.lock = asyncio.Lock()
         """Held while a checkpoint is taken, so that no deletion runs at the same time."""
@@ -146,7 +147,7 @@ class Checkpointer:
             self._interval_timer = None
         # Recovery treats missing frames up to this LSN as lost, so they must all be durable.
         begin_lsn = journal.durable_lsn
-        first_file = journal.file_holding(begin_lsn + 1)
+        first_needed_file_sequence = journal.file_holding(begin_lsn + 1)
         changed_groups = self._changed_groups
         self._changed_groups = {}
         states_by_group = await self._capture_groups(
@@ -155,14 +156,16 @@ class Checkpointer:
         for group_id, group_state in states_by_group.items():
             self._serialized_groups[group_id] = group_state.message
         self._generation += 1
-        first_kept_file = min(first_file, self._previous_first_journal_file)
+        first_kept_file_sequence = min(
+            first_needed_file_sequence, self._previous_first_journal_file
+        )
         directory_id_high, directory_id_low = split_128_bits(self._directory_id)
         message = storage_pb2.Checkpoint(
             generation=self._generation,
             begin_lsn=begin_lsn,
-            first_file_sequence=first_file,
-            first_file_lsn=journal.first_lsn_of(first_file),
-            released_below_sequence=first_kept_file,
+            first_file_sequence=first_needed_file_sequence,
+            first_file_lsn=journal.first_lsn_of(first_needed_file_sequence),
+            released_below_sequence=first_kept_file_sequence,
             clean_stop=clean_stop,
             deleted_groups=sorted(self.deleted_groups),
             directory_id_high=directory_id_high,
@@ -178,11 +181,11 @@ class Checkpointer:
         )
         self.bytes_written += await checkpoint.write(self._disk, message, self._serialized_groups)
         self.checkpoint_count += 1
-        self._previous_first_journal_file = first_file
-        self.first_needed_journal_file = first_kept_file
-        journal.release_below(first_kept_file)
+        self._previous_first_journal_file = first_needed_file_sequence
+        self.first_needed_journal_file = first_kept_file_sequence
+        journal.release_below(first_kept_file_sequence)
         if journal.free_bytes < 2 * self._settings.journal.file_bytes:
-            journal.release_below(first_file)
+            journal.release_below(first_needed_file_sequence)
         for group_id, group_state in states_by_group.items():
             log = self._logs.get(group_id)
             if log is not None:

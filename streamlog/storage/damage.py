@@ -4,11 +4,11 @@ A read that fails its check, or finds its file missing, reports the whole segmen
 scrubbing, which reads the data that no client reads. Damaged data is not served.
 `streamlog/cluster/repair` fetches the identical bytes from another replica and replaces the file.
 
-A snapshot represents everything below the start of its log. An unreadable snapshot is reported too.
-A snapshot install or a newer snapshot repairs it.
+An unreadable snapshot is reported too, as the range below the start of its log. A snapshot install
+or a newer snapshot repairs it.
 
-Invariant: a range stays in `unrepaired` as long as its segment is part of its log and is not repaired, or
-as long as the snapshot is not replaced.
+Invariant: a range stays in `unrepaired` as long as its segment is part of its log and is not
+repaired, or as long as the snapshot is not replaced.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class DamagedLogRange:
     end: Position
     """The exclusive end of the range."""
     location: str
-    """The file, and the byte position if it is known."""
+    """The damaged file, and the byte position of the damage within it if that is known."""
     detail: str
     of_snapshot: bool = False
     """Whether the snapshot is damaged. The range then reaches from 0 to the start of the log."""
@@ -60,8 +60,9 @@ class DamageReports:
         """The number of ranges reported since the node started."""
         self.repaired_count = 0
         self.journal_has_gaps = False
-        """Whether part of the journal was unreadable and the cluster layer has not yet recorded
-        that. Checkpoints carry the flag to the next start.
+        """Whether part of the journal was unreadable, and `streamlog.cluster` has not recorded that loss yet.
+
+        Checkpoints store the flag, so that it survives a restart.
         """
         self._listeners: list[Callable[[], None]] = []
 

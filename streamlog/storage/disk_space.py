@@ -37,9 +37,14 @@ RELEASE_BYTES_MIN: Final = 1 << 20
 Other programs may take the released space.
 """
 HEADROOM_DIVISOR: Final = 8
-"""While the reserve is refilled, its size divided by this number is left free on the disk."""
+"""Sets how much disk space stays free when the reserve file, the node's emergency space, is refilled.
+
+The reserve's target size is divided by this number.
+"""
 ESSENTIAL_DIVISOR: Final = 4
-"""The reserve's size divided by this number is kept for work that was already accepted, and for
+"""Sets the share of the node's reserved disk space that even essential appends may not use.
+
+The reserve's size divided by this number is kept for work that was already accepted, and for
 restarts. Each restart may need a journal file.
 """
 POLL_INTERVAL_S: Final = 1.0
@@ -79,13 +84,16 @@ class DiskSpace:
         self._reserve_file_bytes = 0
         self._reserve_lock = asyncio.Lock()
         self._free_bytes = 0
-        self._unmeasured_bytes = 0
+        self._appended_bytes_since_poll = 0
         self._early_poll_due = asyncio.Event()
         self._poll_task: asyncio.Task[None] | None = None
         self._is_full = False
 
     async def start(self, on_failed: Callable[[OSError], None]) -> None:
-        """Allocate the reserve file, and start polling the free space. Raises OSError."""
+        """Allocate the file that reserves disk space for emergencies, and start polling the free space.
+
+        `on_failed` is called if a later poll fails. Raises OSError.
+        """
         await self._poll_free_space()
         self._poll_task = start_background(self._poll_loop(on_failed), "free space of the disk")
 
@@ -105,8 +113,8 @@ class DiskSpace:
 
     @property
     def free_bytes(self) -> int:
-        """The estimated free space, including the reserve."""
-        return max(0, self._free_bytes - self._unmeasured_bytes)
+        """The estimated free disk space, including what the node's reserve file holds back."""
+        return max(0, self._free_bytes - self._appended_bytes_since_poll)
 
     @property
     def is_full(self) -> bool:
@@ -115,7 +123,7 @@ class DiskSpace:
 
     @property
     def reserve_file_bytes(self) -> int:
-        """The current size of the reserve file."""
+        """The current size of the file that holds back disk space for emergencies."""
         return self._reserve_file_bytes
 
     def check_room(self, size_bytes: int, *, essential: bool = False) -> None:
@@ -134,8 +142,8 @@ class DiskSpace:
 
     def count_appended_bytes(self, size_bytes: int) -> None:
         """Subtract bytes that will be written to segment files from the estimate of the free space."""
-        self._unmeasured_bytes += size_bytes
-        if self._unmeasured_bytes >= POLL_AFTER_BYTES:
+        self._appended_bytes_since_poll += size_bytes
+        if self._appended_bytes_since_poll >= POLL_AFTER_BYTES:
             self._early_poll_due.set()
 
     async def release_reserve(self, size_bytes: int) -> bool:
@@ -168,14 +176,18 @@ class DiskSpace:
 
     async def _poll_free_space(self) -> None:
         """Measure the free space, refill the reserve, and report whether the disk is full."""
-        bytes_before_poll = self._unmeasured_bytes
+        appended_bytes_before_poll = self._appended_bytes_since_poll
         async with self._reserve_lock:
             free_bytes = await self._disk.free_bytes()
             if self._reserve_file_bytes != self._reserve_target_bytes:
                 free_bytes -= await self._resize_reserve(free_bytes)
             self._free_bytes = free_bytes + self._reserve_file_bytes
         # Bytes appended before the poll may not be written yet, so half of them stay counted.
-        self._unmeasured_bytes = self._unmeasured_bytes - bytes_before_poll + bytes_before_poll // 2
+        self._appended_bytes_since_poll = (
+            self._appended_bytes_since_poll
+            - appended_bytes_before_poll
+            + appended_bytes_before_poll // 2
+        )
         # Leaving the full state takes extra space (hysteresis), so that the state does not flap.
         required_free_bytes = self._reserve_target_bytes + (
             self._reserve_target_bytes // HEADROOM_DIVISOR if self._is_full else 0

@@ -50,7 +50,10 @@ _LOG_STATE_PARSERS: Final[Mapping[int, Callable[[bytes], object]]] = {
     batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN: batch_pb2.TransactionBegin.FromString,
     batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER: batch_pb2.TransactionMarker.FromString,
 }
-"""Parsers for the control records that the log state reads later, where parsing must not fail."""
+"""Parsers, by control type, that validate cleaning orders and the control records of transactions.
+
+`LogState` parses these records again later, at a point where parsing must not fail.
+"""
 
 
 def topic_id_for_frames(group: GroupCreation) -> int:
@@ -114,33 +117,41 @@ class BatchEntryCodec:
             return compiled_result
         entries: list[EntryMeta] = []
         entry_frames: list[bytes] = []
-        position = 0
-        expected_base = -1
+        frame_start_byte = 0
+        expected_base_position = -1
         last_term = 0
         try:
-            while position < len(frames):
-                header = read_header(frames, position)
-                check_frame(frames, position, header)
-                end = position + header.frame_bytes
-                frame = frames if end - position == len(frames) else frames[position:end]
+            while frame_start_byte < len(frames):
+                header = read_header(frames, frame_start_byte)
+                check_frame(frames, frame_start_byte, header)
+                frame_end_byte = frame_start_byte + header.frame_bytes
+                frame = (
+                    frames
+                    if frame_end_byte - frame_start_byte == len(frames)
+                    else frames[frame_start_byte:frame_end_byte]
+                )
                 if header.topic_id != topic_id or header.partition != group.partition:
                     raise CorruptFrame(
-                        position,
+                        frame_start_byte,
                         f"of topic {header.topic_id}, partition {header.partition}; expected "
                         f"topic {topic_id}, partition {group.partition}",
                     )
                 if header.slot_bits != group.slot_bits:
                     error_message = f"has {header.slot_bits} slot bits, not {group.slot_bits}"
-                    raise CorruptFrame(position, error_message)
-                if (base := header.raft_positions()[0]) != expected_base and expected_base >= 0:
-                    raise CorruptFrame(position, f"begins at {base}, not at {expected_base}")
+                    raise CorruptFrame(frame_start_byte, error_message)
+                if (
+                    base := header.raft_positions()[0]
+                ) != expected_base_position and expected_base_position >= 0:
+                    raise CorruptFrame(
+                        frame_start_byte, f"begins at {base}, not at {expected_base_position}"
+                    )
                 if header.term < last_term or header.term == 0:
-                    raise CorruptFrame(position, f"term {header.term} after {last_term}")
+                    raise CorruptFrame(frame_start_byte, f"term {header.term} after {last_term}")
                 entry = entry_meta(group.group_id, frame, header)
                 entries.append(entry)
                 entry_frames.append(frame)
-                position = end
-                expected_base = entry.end
+                frame_start_byte = frame_end_byte
+                expected_base_position = entry.end
                 last_term = entry.term
         except CorruptFrame as error:
             location = f"byte {error.position} of a run of {len(frames)}"
@@ -154,12 +165,12 @@ class BatchEntryCodec:
         from. Raises LogCorrupt if a payload cannot be decoded.
         """
         offsets_and_values: list[tuple[Position, bytes]] = []
-        for position, header in iterate_frames(frames):
+        for frame_start_byte, header in iterate_frames(frames):
             if header.control:
                 continue
             try:
                 record_set = decode_payload(
-                    header.payload(frames, position),
+                    header.payload(frames, frame_start_byte),
                     header.codec,
                     header.uncompressed_bytes,
                     self._decompressor,
@@ -229,8 +240,8 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
         )
     membership: Membership | None = None
     log_start: Position | None = None
-    control = bool(header.format_and_flags & CONTROL)
-    if control:
+    is_control = bool(header.format_and_flags & CONTROL)
+    if is_control:
         membership, log_start = _parse_control_record(group_id, frame, header)
     base, end = header.raft_positions()
     return EntryMeta(
@@ -238,7 +249,7 @@ def entry_meta(group_id: GroupId, frame: bytes, header: BatchHeader) -> EntryMet
         Position(end),
         Term(header.term),
         header.frame_bytes,
-        control,
+        is_control,
         membership,
         log_start,
         header,

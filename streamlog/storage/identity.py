@@ -46,11 +46,11 @@ class DataDirectoryIdentity:
     """The identity of a data directory, as the file `node.identity` stores it."""
 
     cluster_id: int
-    """128 random bits."""
+    """The id of the cluster: 128 random bits, or 0 if the node does not know its cluster yet."""
     node_id: NodeId
     directory_id: DirectoryId
     formatted_at_ms: int
-    """Unix milliseconds."""
+    """When the data directory was formatted, in Unix milliseconds."""
 
 
 async def format_directory(

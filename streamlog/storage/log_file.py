@@ -1,8 +1,8 @@
-"""Reads and writes the sealed files that belong to one log: saved states and snapshots.
+"""Reads and writes the checksummed files that belong to one log, such as saved states and snapshots.
 
-From format version 2 on, the content begins with the log's identity. A file of another log, put
-here by a misdirected write or by an operator, is therefore not mistaken for this log's own. See
-docs/internals/formats-journal.md.
+They have the format of `sealed_file`. From format version 2 on, the content begins with the log's
+identity. A file of another log, put here by a misdirected write or by an operator, is therefore not
+mistaken for this log's own. See docs/internals/formats-journal.md.
 """
 
 from __future__ import annotations
@@ -32,13 +32,13 @@ async def write_file_with_log_identity(
 
     Raises OSError.
     """
-    head = _IDENTITY.pack(
+    encoded_identity = _IDENTITY.pack(
         *split_128_bits(identity.cluster_id),
         identity.topic_id,
         identity.partition,
         identity.group_id,
     )
-    await write_sealed(disk, path, magic, LOG_FILE_VERSION, content, head + prefix)
+    await write_sealed(disk, path, magic, LOG_FILE_VERSION, content, encoded_identity + prefix)
 
 
 async def read_file_with_log_identity(

@@ -20,7 +20,7 @@ from replication.ports import Disk, DiskFile
 
 _HEAD: Final = struct.Struct("<8sIIQ")
 HEAD_BYTES: Final = _HEAD.size
-_AFTER_CRC: Final = struct.Struct("<IQ")
+_VERSION_AND_LENGTH_LAYOUT: Final = struct.Struct("<IQ")
 _TEMPORARY_SUFFIX: Final = ".tmp"
 _WRITE_BYTES: Final = 1 << 20
 
@@ -110,7 +110,7 @@ def seal(magic: bytes, version: int, content: bytes) -> bytes:
 
 
 def _encode_header(magic: bytes, version: int, content: bytes, prefix: bytes = b"") -> bytes:
-    header_after_crc = _AFTER_CRC.pack(version, len(prefix) + len(content))
+    header_after_crc = _VERSION_AND_LENGTH_LAYOUT.pack(version, len(prefix) + len(content))
     crc = google_crc32c.extend(google_crc32c.value(header_after_crc + prefix), content)
     return magic + int(crc).to_bytes(4, "little") + header_after_crc
 

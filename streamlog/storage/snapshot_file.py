@@ -57,22 +57,24 @@ async def load_covering_log_start(
 
 
 def check_reaches_log_start(
-    end: Position | None,
+    snapshot_end: Position | None,
     path: str,
     identity: SegmentIdentity,
-    start: Position,
+    log_start: Position,
     *,
     freed_by_snapshots: bool,
 ) -> None:
-    """Raise LogCorrupt if there is a gap between the snapshot's `end` and the log's `start`.
+    """Raise LogCorrupt if there is a gap between the snapshot's `snapshot_end` and the log's `log_start`.
 
-    `end` is None if there is no snapshot.
+    `snapshot_end` is None if there is no snapshot.
     """
-    if end is None and start > 0 and freed_by_snapshots:
-        detail = f"is missing, and the log begins at offset {start}"
+    if snapshot_end is None and log_start > 0 and freed_by_snapshots:
+        detail = f"is missing, and the log begins at offset {log_start}"
         raise LogCorrupt(identity.group_id, path, detail)
-    if end is not None and end < start:
-        detail = f"ends at offset {end}, and the log begins at {start}, so it is outdated"
+    if snapshot_end is not None and snapshot_end < log_start:
+        detail = (
+            f"ends at offset {snapshot_end}, and the log begins at {log_start}, so it is outdated"
+        )
         raise LogCorrupt(identity.group_id, path, detail)
 
 

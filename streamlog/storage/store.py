@@ -49,7 +49,7 @@ from streamlog.storage.segments.segment_logs import (
 from streamlog.storage.segments.segment_resources import SegmentResources, SegmentSettings
 from streamlog.storage.store_settings import StoreSettings
 
-UNWRITTEN_FACTOR: Final = 4
+UNWRITTEN_BYTES_OVERLOAD_FACTOR: Final = 4
 """Data is refused when the unwritten bytes would exceed this multiple of `unwritten_bytes_max`."""
 
 
@@ -60,10 +60,13 @@ class StoreCounters:
     appended_bytes: int
     """Bytes accepted from callers, which are eventually acknowledged."""
     journal_bytes: int
-    """Bytes written to the journal, including marks and padding."""
+    """The bytes written to the journal, including padding and the MARK frame that begins each flush."""
     segment_bytes: int
     direct_bytes: int
-    """The part of `segment_bytes` for which the journal holds only a reference."""
+    """The bytes of large appends that bypassed the journal and went straight to segment files.
+
+    They are a part of `segment_bytes`, and the journal holds only references to them.
+    """
     checkpoint_bytes: int
     flushes: int
     frames: int
@@ -144,15 +147,19 @@ class NodeStore:
         self._unwritten_bytes_by_group: dict[GroupId, int] = {}
         self._unwritten_bytes = 0
         self._next_write_out_at_bytes = 0
-        """The value of `appended_bytes` before which unwritten logs are not swept again."""
+        """The value that `appended_bytes` must reach before the store next forces logs to write their frames.
+
+        This limits how often the store searches for the oldest logs that have unwritten bytes.
+        """
         self.appended_bytes = 0
         self._direct_append_bytes = 0
         self._counted_journal_bytes = 0
         self._failure: StorageFailed | None = None
         self._stopped = False
         self.lsn_known_to_peers = 0
-        """The LSN up to which other nodes know that this journal was durable. Set it before
-        `start`.
+        """The highest LSN that other nodes have heard to be durable in this node's journal.
+
+        Set it before `start`, so that recovery can detect an old copy of the data directory.
         """
         self.recovery_result: RecoveryResult | None = None
         """The findings of recovery. `start` sets them."""
@@ -183,8 +190,8 @@ class NodeStore:
     def peer_journals(self) -> dict[NodeId, PeerJournalPosition]:
         return self._checkpointer.peer_journals
 
-    def mark_directory_outdated(self, heard_lsn: int) -> None:
-        self._checkpointer.outdated_lsn = heard_lsn
+    def mark_directory_outdated(self, lsn_known_to_peers: int) -> None:
+        self._checkpointer.outdated_lsn = lsn_known_to_peers
         self._checkpointer.request_checkpoint()
 
     async def create(self, creation: GroupCreation) -> ReplicaLog:
@@ -257,17 +264,17 @@ class NodeStore:
     @property
     def counters(self) -> StoreCounters:
         """The counts of all writes so far."""
-        journal = self.journal.counters
+        journal_counters = self.journal.counters
         return StoreCounters(
             appended_bytes=self.appended_bytes,
-            journal_bytes=journal.bytes_written,
+            journal_bytes=journal_counters.bytes_written,
             segment_bytes=self.appended_bytes - self._unwritten_bytes,
             direct_bytes=self._direct_append_bytes,
             checkpoint_bytes=self._checkpointer.bytes_written,
-            flushes=journal.flushes,
-            frames=journal.frames,
+            flushes=journal_counters.flushes,
+            frames=journal_counters.frames,
             checkpoints=self._checkpointer.checkpoint_count,
-            journal_stalls=journal.stalls,
+            journal_stalls=journal_counters.stalls,
         )
 
     @property
@@ -302,7 +309,10 @@ class NodeStore:
         await self.purger.purge()
 
     def request_journal_purge(self, topic_id: int | None = None) -> None:
-        """Purge the journal in the background, at most once per `journal_purge_interval_ms`."""
+        """Request that the journal's old frames, which may hold deleted records, be erased in the background.
+
+        Such a purge runs at most once per `journal_purge_interval_ms`.
+        """
         self.purger.request_purge(topic_id)
 
     def logs_of(self, topic_id: int) -> list[GroupLog]:
@@ -328,8 +338,10 @@ class NodeStore:
         log_directories = []
         for path in self.unknown_directories:
             with contextlib.suppress(NotADirectoryError):
-                is_group = parse_group_directory(path.rpartition("/")[2]) is not None
-                if is_group and await self._disk.list_directory(path):
+                has_group_directory_name = (
+                    parse_group_directory(path.rpartition("/")[2]) is not None
+                )
+                if has_group_directory_name and await self._disk.list_directory(path):
                     log_directories.append(path)
         return log_directories
 
@@ -353,7 +365,7 @@ class NodeStore:
             raise Overloaded(
                 "queue of the journal (bytes)", pending_bytes, settings.pending_bytes_max
             )
-        unwritten_limit_bytes = settings.unwritten_bytes_max * UNWRITTEN_FACTOR
+        unwritten_limit_bytes = settings.unwritten_bytes_max * UNWRITTEN_BYTES_OVERLOAD_FACTOR
         if self._unwritten_bytes + size_bytes > unwritten_limit_bytes:
             raise Overloaded(
                 "queue of segment writes (bytes)", self._unwritten_bytes, unwritten_limit_bytes
@@ -510,8 +522,8 @@ class NodeStore:
             await self._disk.sync_directory("groups")
             # A reader may have opened a file after the log was closed. Close it, because a later
             # replica of the group may create files with the same names.
-            files = self.segment_logs.resources.files
-            await files.evict_directory(group_directory(group_id))
+            file_cache = self.segment_logs.resources.files
+            await file_cache.evict_directory(group_directory(group_id))
         except OSError as error:
             self.fail(StorageFailed(f"removing group {group_id}", str(error)))
             return

@@ -22,8 +22,9 @@ class StoreSettings:
     segment_write_bytes: int = 256 << 10
     """A log is written to its segment file when it has this many unwritten bytes."""
     unwritten_bytes_max: int = 32 * _MIB
-    """The limit on the unwritten bytes of all logs together. Beyond it, the oldest unwritten logs
-    are written. At four times the limit, data is refused.
+    """The limit on the appended bytes of all logs that are not yet written to segment files.
+
+    Beyond it, the oldest unwritten logs are written. At four times the limit, data is refused.
     """
     checkpoint_bytes: int = 128 * _MIB
     """Bytes journalled, or sent straight to segments, after which a checkpoint begins."""
@@ -32,7 +33,10 @@ class StoreSettings:
     checkpoint_parallel: int = 4
     """The number of logs that a checkpoint fsyncs concurrently."""
     journal_purge_interval_ms: float = 300_000
-    """The minimum time between the end of one journal purge and the next background purge."""
+    """The minimum time between two background purges, which erase the journal's old frames.
+
+    It is measured from the end of one purge to the start of the next.
+    """
     journal_reserve_bytes: int = 64 * _MIB
     """Journal space that is reserved for votes, truncations and control entries."""
     disk_reserve_bytes: int = 256 * _MIB

@@ -117,9 +117,9 @@ class BatchValidator:
             )
         # Subscribers receive the payload unchanged, and would mistake extra fields for the node's.
         record_set.ClearField("records")
-        if other_bytes := record_set.ByteSize():
+        if extra_field_bytes := record_set.ByteSize():
             raise invalid_field_error(
-                "the size of the payload's fields beside records", other_bytes, "0"
+                "the size of the payload's fields beside records", extra_field_bytes, "0"
             )
 
 
@@ -149,12 +149,14 @@ def _check_flags(flags: int) -> None:
 
 
 def _check_header_ranges(draft: BatchDraft) -> None:
-    count = draft.record_count
-    if not 1 <= count <= RECORDS_PER_BATCH_MAX:
-        raise invalid_field_error("record_count", count, f"1 to {RECORDS_PER_BATCH_MAX}")
-    if draft.last_offset_delta != count - 1:
+    record_count = draft.record_count
+    if not 1 <= record_count <= RECORDS_PER_BATCH_MAX:
+        raise invalid_field_error("record_count", record_count, f"1 to {RECORDS_PER_BATCH_MAX}")
+    if draft.last_offset_delta != record_count - 1:
         raise invalid_field_error(
-            "last_offset_delta", draft.last_offset_delta, f"{count - 1}, one below record_count"
+            "last_offset_delta",
+            draft.last_offset_delta,
+            f"{record_count - 1}, one below record_count",
         )
     if not 0 <= draft.uncompressed_bytes <= PAYLOAD_BYTES_MAX:
         raise invalid_field_error(

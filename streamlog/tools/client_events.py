@@ -35,7 +35,10 @@ _NOTES_BY_EVENT: Final[Mapping[str, Callable[[Any], str]]] = {
         " undeclared fields are left out, and --values bytes keeps everything"
     ),
 }
-"""The note for each event. An event's values are attributes of its log record."""
+"""Maps the name of a client's log event to a function that builds the message for a command's user.
+
+The function gets the log record, whose attributes hold the event's values.
+"""
 
 
 class EventNoteHandler(logging.Handler):
@@ -49,5 +52,5 @@ class EventNoteHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         """Send the user the message for this log record, if it is one of the chosen events."""
-        if text_of := self._formatters_by_event.get(record.msg):
-            self._notify_user(text_of(record))
+        if format_message := self._formatters_by_event.get(record.msg):
+            self._notify_user(format_message(record))

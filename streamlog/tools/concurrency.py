@@ -15,21 +15,21 @@ ResultT = TypeVar("ResultT")
 async def map_concurrently(
     arguments: Iterable[ItemT],
     work: Callable[[ItemT], Awaitable[ResultT]],
-    at_once: int = DEFAULT_CONCURRENCY,
+    max_concurrency: int = DEFAULT_CONCURRENCY,
 ) -> dict[ItemT, ResultT]:
-    """Run `work` for each item, at most `at_once` at a time, and return the results by item.
+    """Run `work` for each item, at most `max_concurrency` at a time, and return the results by item.
 
     The first error cancels the other calls. It is raised as it is, not in an ExceptionGroup.
     """
-    semaphore = asyncio.Semaphore(at_once)
+    semaphore = asyncio.Semaphore(max_concurrency)
 
     async def one(argument: ItemT) -> ResultT:
         async with semaphore:
             return await work(argument)
 
     try:
-        async with asyncio.TaskGroup() as group:
-            tasks = {argument: group.create_task(one(argument)) for argument in arguments}
+        async with asyncio.TaskGroup() as task_group:
+            tasks = {argument: task_group.create_task(one(argument)) for argument in arguments}
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
     return {argument: task.result() for argument, task in tasks.items()}

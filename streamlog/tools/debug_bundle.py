@@ -36,10 +36,12 @@ _OMITTED_FIELDS: Final = frozenset({"metadata", "labels", "key", "all_of", "any_
 
 
 async def collect_bundle(
-    connection: Mapping[str, Any], now: str, report: Callable[[list[Finding]], str]
+    client_options: Mapping[str, Any],
+    collected_at: str,
+    format_findings: Callable[[list[Finding]], str],
 ) -> dict[str, Any]:
     """Collect a cluster's diagnostics, and return them by their file names in the ZIP archive."""
-    async with Client(**connection) as client:
+    async with Client(**client_options) as client:
         async with DoctorSurvey.of(client) as survey:
             cluster_facts = await survey.everything()
         async with DoctorSurvey.of(client) as extra_survey:
@@ -55,13 +57,13 @@ async def collect_bundle(
                 )
     findings = run_checks(cluster_facts)
     return {
-        "findings.txt": report(findings) + "\n",
+        "findings.txt": format_findings(findings) + "\n",
         "manifest.json": {
-            "collected_at": now,
+            "collected_at": collected_at,
             "version": VERSION,
             "python": platform.python_version(),
             "platform": platform.platform(),
-            "bootstrap": connection["bootstrap"],
+            "bootstrap": client_options["bootstrap"],
             "principal": cluster_facts.principal,
             "not_collected": _to_dicts([*cluster_facts.gaps, *extra_survey.gaps]),
         },
@@ -118,14 +120,19 @@ def read_redacted_settings(path: Path) -> dict[str, str]:
     }
 
 
-def zip_bundle(parts: dict[str, Any]) -> bytes:
-    """Return a ZIP archive with a file for each entry of `parts`, with secrets redacted.
+def zip_bundle(contents_by_file_name: dict[str, Any]) -> bytes:
+    """Return a ZIP archive with a file for each entry of `contents_by_file_name`, with secrets redacted.
 
     An entry that is not a string is written as JSON.
     """
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
-        for name, part in parts.items():
-            safe = redacted(part)
-            archive.writestr(name, safe if isinstance(safe, str) else json.dumps(safe, indent=1))
+        for name, file_content in contents_by_file_name.items():
+            redacted_content = redacted(file_content)
+            archive.writestr(
+                name,
+                redacted_content
+                if isinstance(redacted_content, str)
+                else json.dumps(redacted_content, indent=1),
+            )
     return content.getvalue()

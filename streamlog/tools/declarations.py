@@ -1,8 +1,9 @@
-"""Compares declarations of the messaging core with a cluster, and applies them in stages.
+"""Compares virtual hosts, exchanges, queues and bindings with a cluster, and creates them in stages.
 
-A declaration is a kind ("virtual host", "exchange", "queue" or "binding") and its *options*, which
-are the keyword arguments of the `Admin` method that creates it. `rabbitmq_import` and `servicebus`
-both use this module. Each of them words a mismatch and handles a refusal in its own way.
+A *declaration* is a kind ("virtual host", "exchange", "queue" or "binding") and its *options*,
+which are the keyword arguments of the `Admin` method that creates it. `rabbitmq_import` and
+`servicebus` both use this module. Each of them words a mismatch and handles a refusal in its own
+way.
 
 `cluster_file` does not use it, because it manages native topics and queues, which can be altered.
 """

@@ -42,7 +42,10 @@ PORTS = range(12_000, 32_000)
 PORT_ATTEMPTS = 200
 ADMIN = "admin"
 NODE_ENTRY_SCRIPT = str(Path(__file__).parents[1] / "cli" / "entry.py")
-"""The program of a node. With `python -m`, modules in the working directory would take precedence."""
+"""The path of the script that starts a node's process.
+
+It is run by path because, with `python -m`, modules in the working directory would take precedence.
+"""
 
 
 def forget_client_variables() -> None:
@@ -55,7 +58,7 @@ def forget_client_variables() -> None:
         os.environ.pop(f"STREAMLOG_{key.upper()}", None)
 
 
-def free_ports(count: int) -> list[int]:
+def free_ports(port_count: int) -> list[int]:
     """Return consecutive loopback ports on which nothing is listening.
 
     The ports lie below the system's ephemeral range. Otherwise an outgoing connection, or the direct
@@ -63,18 +66,20 @@ def free_ports(count: int) -> list[int]:
     Raises CommandFailed if no such ports are found.
     """
     for _ in range(PORT_ATTEMPTS):
-        first_port = PORTS.start + secrets.randbelow(len(PORTS) - count)
-        ports = list(range(first_port, first_port + count))
+        first_port = PORTS.start + secrets.randbelow(len(PORTS) - port_count)
+        ports = list(range(first_port, first_port + port_count))
         if all(map(_is_port_free, ports)):
             return ports
-    raise CommandFailed(f"no {count} consecutive ports of {PORTS.start} to {PORTS.stop} are free")
+    raise CommandFailed(
+        f"no {port_count} consecutive ports of {PORTS.start} to {PORTS.stop} are free"
+    )
 
 
 def _is_port_free(port: int) -> bool:
-    with socket.socket() as attempt:
-        attempt.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    with socket.socket() as probe_socket:
+        probe_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
-            attempt.bind((HOST, port))
+            probe_socket.bind((HOST, port))
         except (OSError, OverflowError):
             return False
         return True
@@ -116,14 +121,16 @@ class LocalCluster:
         defaults: Mapping[str, str] | None = None,
     ) -> None:
         self._default_variables = {**NODE_DEFAULTS, **(defaults or {})}
-        chosen = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
+        client_ports = list(ports) or free_ports((3 if kafka else 2) * nodes)[:nodes]
         self.directory = directory
-        self.addresses = {n: f"{HOST}:{chosen[n - 1]}" for n in range(1, nodes + 1)}
-        self.operations = {n: f"{HOST}:{chosen[nodes - 1] + n}" for n in range(1, nodes + 1)}
+        self.addresses = {
+            node_id: f"{HOST}:{client_ports[node_id - 1]}" for node_id in range(1, nodes + 1)
+        }
+        self.operations = {n: f"{HOST}:{client_ports[nodes - 1] + n}" for n in range(1, nodes + 1)}
         """The addresses at which the nodes answer /metrics, /healthz and /readyz."""
-        above = [chosen[nodes - 1] + nodes + n for n in self.addresses if kafka]
-        above = above if all(map(_is_port_free, above)) else free_ports(nodes)
-        self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(above, start=1)}
+        kafka_ports = [client_ports[nodes - 1] + nodes + n for n in self.addresses if kafka]
+        kafka_ports = kafka_ports if all(map(_is_port_free, kafka_ports)) else free_ports(nodes)
+        self.kafka = {n: f"{HOST}:{port}" for n, port in enumerate(kafka_ports, start=1)}
         self.first_ports = first_ports or {}
         self.listeners: dict[str, dict[int, str]] = {}
         """The nodes' addresses for each messaging listener, such as "amqp", "mqtt" or "mqtt-ws"."""
@@ -283,11 +290,19 @@ class LocalCluster:
         )
 
     def _all_addresses(self) -> list[str]:
-        kinds = (self.addresses, self.operations, self.kafka, *self.listeners.values())
-        return [address for kind in kinds for address in kind.values()]
+        address_tables = (self.addresses, self.operations, self.kafka, *self.listeners.values())
+        return [
+            address
+            for addresses_by_node in address_tables
+            for address in addresses_by_node.values()
+        ]
 
     def _unused_addresses(self, first_port: int | None) -> dict[int, str]:
-        """Return an address for each node that neither this cluster nor another process uses."""
+        """Return a free loopback address for each node, for one additional listener.
+
+        The ports count up from `first_port` if it is given. A port that this cluster or another process
+        already uses is replaced by a random free one.
+        """
         addresses_by_node: dict[int, str] = {}
         for node in self.addresses:
             port = first_port + node - 1 if first_port else free_ports(1)[0]
@@ -321,17 +336,17 @@ class LocalCluster:
         self.signal(node, signal.SIGKILL)
         _reap_process(self._processes[node])
 
-    def signal(self, node: int, number: signal.Signals) -> None:
+    def signal(self, node: int, signal_number: signal.Signals) -> None:
         """Send the Unix signal with this number to a node's process."""
-        self._processes[node].send_signal(number)
+        self._processes[node].send_signal(signal_number)
 
     async def stop(self) -> None:
         """Stop all nodes gracefully, and kill those that are still running after STOP_TIMEOUT_S."""
         for process in self._processes.values():
             if process.poll() is None:
                 process.terminate()
-        deadline = asyncio.get_running_loop().time() + STOP_TIMEOUT_S
-        while self.pids() and asyncio.get_running_loop().time() < deadline:
+        deadline_s = asyncio.get_running_loop().time() + STOP_TIMEOUT_S
+        while self.pids() and asyncio.get_running_loop().time() < deadline_s:
             await asyncio.sleep(HEALTH_PAUSE_S)
         self.kill_all()
 
@@ -350,15 +365,15 @@ class LocalCluster:
         from streamlog.client.connections.tls import TlsFiles
 
         network = GrpcConnector(tls=TlsFiles(self.ca_file)) if self.secure else NodeNetwork()
-        deadline = asyncio.get_running_loop().time() + START_TIMEOUT_S
+        deadline_s = asyncio.get_running_loop().time() + START_TIMEOUT_S
         unready_nodes = list(self._processes)
         while unready_nodes:
             for node in list(unready_nodes):
                 if self.exit_code(node) is not None:
-                    raise CommandFailed(self.how_it_ended(node))
+                    raise CommandFailed(self.describe_node_exit(node))
                 if await serves(network, self.addresses[node], HEALTH_TIMEOUT_MS):
                     unready_nodes.remove(node)
-            if unready_nodes and asyncio.get_running_loop().time() > deadline:
+            if unready_nodes and asyncio.get_running_loop().time() > deadline_s:
                 raise CommandFailed(
                     f"node {unready_nodes[0]} is not ready after {START_TIMEOUT_S:.0f} s;"
                     f"{self._end_of_log(unready_nodes[0])}"
@@ -366,7 +381,7 @@ class LocalCluster:
             if unready_nodes:
                 await asyncio.sleep(HEALTH_PAUSE_S)
 
-    def how_it_ended(self, node: int) -> str:
+    def describe_node_exit(self, node: int) -> str:
         """Return a message with the node's exit code and the last lines of its log."""
         return f"node {node} ended with code {self.exit_code(node)};{self._end_of_log(node)}"
 

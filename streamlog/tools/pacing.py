@@ -7,10 +7,15 @@ from collections.abc import Callable
 from typing import Final
 
 AHEAD_S_MAX: Final = 0.002
-"""A turn that is due within this time is taken at once, because the event loop cannot sleep less.
+"""The longest wait, in seconds, that the rate limiter skips by allowing the action early.
+
+The event loop cannot sleep for a shorter time.
 """
 BEHIND_S_MAX: Final = 0.1
-"""Turns that were missed longer ago are dropped, so that a pause does not cause a burst."""
+"""The most seconds of delay that the rate limiter makes up for by default.
+
+Any further delay is not made up for, so that a pause does not cause a burst.
+"""
 
 
 class Pacer:
@@ -33,7 +38,11 @@ class Pacer:
         self._next_due_at_s = now()
 
     async def wait_for_turn(self) -> float:
-        """Wait until the next action is due, and return its scheduled time, but no future time."""
+        """Wait until the rate allows the next action, and return the time for which it was scheduled.
+
+        The result is in monotonic seconds. If the action is allowed slightly early, it is the current
+        time.
+        """
         now_s = self._now()
         wait_s = self._next_due_at_s - now_s
         if wait_s > AHEAD_S_MAX:

@@ -46,7 +46,10 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
         calls.register(_METHOD, pb.AcknowledgeRequest, self._serve_acknowledge)
 
     async def send(self, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
-        """Send acknowledgements to their queue once. The call may be repeated. Raises StreamlogError."""
+        """Send acknowledgements to the coordinator of their queue, without retrying.
+
+        It is safe for the caller to repeat the call. Raises StreamlogError.
+        """
         coordinator_partition = await self._partition_of(request.queue)
         return await self._calls.call(
             coordinator_partition, _METHOD, request, pb.AcknowledgeResponse
@@ -58,14 +61,14 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
         queue = await self._local_coordinator(partition).running_queue(request.queue)
         writer = request.writer
         message_ids = await queue.message_ids_of(request.receipts[:])
-        serial = (
+        transaction_serial = (
             await self._internal_transactions.join(partition, writer)
             if request.HasField("writer")
             else 0
         )
-        group = queue.stream_group
+        stream_group = queue.stream_group
         entry_message_ids = [
-            group.pending.message_id_of(id_from_proto(entry_id)) if group else None
+            stream_group.pending.message_id_of(id_from_proto(entry_id)) if stream_group else None
             for entry_id in request.entries
         ]
         message_ids += [
@@ -82,8 +85,10 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
             for message_id in entry_message_ids
         ]
         try:
-            if serial:
-                staged_acks = Staged(transactional_id=writer.transactional_id, serial=serial)
+            if transaction_serial:
+                staged_acks = Staged(
+                    transactional_id=writer.transactional_id, serial=transaction_serial
+                )
                 queue.staging.stage(
                     writer.producer.producer_id,
                     staged_acks,
@@ -121,10 +126,10 @@ class QueueAcknowledgements(CoordinatorForwarder[QueueCoordinator]):
 
 
 def _queues_awaiting_marker(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> list[str]:
-    """Return the queues that hold acknowledgements of the marker's transaction, or of an earlier one.
+    """Return the names of the queues at which acknowledgements wait for this transaction marker.
 
-    Only transactions of the marker's producer count. Acknowledgements that a queue has not committed
-    yet are included.
+    The acknowledgements belong to the marker's transaction, or to an earlier transaction of the same
+    producer. Those that a queue has not written to its replicated log yet are included.
     """
     producer_id = marker.producer_id
     running_queues = coordinator.leader_state().running.values()
@@ -143,9 +148,11 @@ def _queues_awaiting_marker(coordinator: QueueCoordinator, marker: pb.MarkerRequ
     )
 
 
-async def _apply_marker(coordinator: QueueCoordinator, name: str, marker: pb.MarkerRequest) -> None:
+async def _apply_marker(
+    coordinator: QueueCoordinator, queue_name: str, marker: pb.MarkerRequest
+) -> None:
     try:
-        queue = await coordinator.running_queue(name)
+        queue = await coordinator.running_queue(queue_name)
         now = queue.workers.current_time()
         queue.staging.apply_outcome(marker.producer_id, marker.serial, now, commit=marker.committed)
         await queue.workers.commits.wait_for_commit()

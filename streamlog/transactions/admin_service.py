@@ -36,7 +36,11 @@ SERVICE: Final = "streamlog.v1.TransactionAdminService"
 PAGE_SIZE_MAX: Final = 1_000
 MARKERS_AT_ONCE: Final = 64
 _PAGE_TOKEN: Final = re.compile(r"([0-9]{1,5})/([0-9]{1,5})/(.*)")
-"""A page token holds the coordinator's partition number, a bucket, and the last id returned."""
+"""Matches a decoded page token of ListTransactions, which says where the previous page ended.
+
+Its groups are the partition number in `__transactions`, the index of a hash bucket of that
+partition's transactional ids, and the last transactional id that was returned.
+"""
 
 
 class TransactionAdminService:
@@ -58,7 +62,7 @@ class TransactionAdminService:
 
     def service(self, handlers: HandlerFactory) -> Service:
         """Return TransactionAdminService for the listeners."""
-        unary = {
+        unary_handlers = {
             "ListTransactions": handlers.unary_with_call(
                 pb.ListTransactionsRequest, self.list_page
             ),
@@ -67,7 +71,7 @@ class TransactionAdminService:
             ),
             "AbortTransaction": handlers.unary_with_call(pb.AbortTransactionRequest, self.abort),
         }
-        return Service(SERVICE, unary, {})
+        return Service(SERVICE, unary_handlers, {})
 
     async def list_page(
         self, call: IncomingCall, request: pb.ListTransactionsRequest
@@ -75,8 +79,8 @@ class TransactionAdminService:
         """Return a page of transactions. This does not create `__transactions` if it is missing."""
         page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
         response = pb.ListTransactionsResponse()
-        token = decode_token(request.page_token, "ListTransactions") or "0/0/"
-        if (token_match := _PAGE_TOKEN.fullmatch(token)) is None:
+        decoded_page_token = decode_token(request.page_token, "ListTransactions") or "0/0/"
+        if (token_match := _PAGE_TOKEN.fullmatch(decoded_page_token)) is None:
             error_message = (
                 f"page_token {request.page_token[:100]!r} was not returned by ListTransactions"
             )
@@ -110,8 +114,10 @@ class TransactionAdminService:
         self, call: IncomingCall, request: pb.DescribeTransactionRequest
     ) -> pb.DescribeTransactionResponse:
         """Describe a transactional id. Raises UNKNOWN_TRANSACTIONAL_ID."""
-        name = request.transactional_id
-        return self._build_description(name, await self._find_transactions(name), owner_of(call))
+        transactional_id = request.transactional_id
+        return self._build_description(
+            transactional_id, await self._find_transactions(transactional_id), owner_of(call)
+        )
 
     async def abort(
         self, call: IncomingCall, request: pb.AbortTransactionRequest
@@ -149,8 +155,8 @@ class TransactionAdminService:
         if response.aborted:
             assert entry is not None
             assert entry.writer is not None
-            interrupt = self._transactions.writes.interrupt
-            response.aborted = await interrupt(
+            abort_transaction = self._transactions.writes.interrupt
+            response.aborted = await abort_transaction(
                 transactional_id, entry.writer.producer_id, entry.serial
             )
             if (

@@ -40,19 +40,25 @@ from streamlog.transactions.pause import CommitPause
 from streamlog.transactions.state import Entry, Phase, Producer, Record, TransactionTable
 
 MARKER_WAIT_S: Final = 2.0
-"""How long a request waits for the markers of its id's last transaction."""
+"""How many seconds a request waits for its producer's previous transaction to finish ending.
+
+A transaction has ended when its commit or abort markers are stored.
+"""
 COMPLETE_DELAY_S: Final = 0.05
-"""The delay before a Complete is written. If the next transaction begins sooner, none is needed."""
+"""The seconds between storing a transaction's markers and recording that it is complete.
+
+If the producer's next transaction begins sooner, no separate record of completion is needed.
+"""
 RETRY_S: Final = 0.2
 EXPIRE_CHECK_MS: Final = 600_000
-EXPIRED_AT_ONCE: Final = 500
+CONCURRENT_ID_EXPIRATIONS_MAX: Final = 500
 
 _LOG = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
 class TransactionCounters:
-    """The transactions that a node's coordinators have decided since it started."""
+    """Counts the transactions that a node's coordinators have committed or aborted since it started."""
 
     committed: int = 0
     aborted: int = 0
@@ -82,7 +88,10 @@ class _LeaderState:
     def __init__(self, expire: Callable[[], Awaitable[None]]) -> None:
         self.active: dict[str, _ActiveTransaction] = {}
         self.newest_connection_ms: dict[str, float] = {}
-        """For each id, when its newest connection that added to a transaction was opened."""
+        """When each producer opened the newest connection on which it added to a transaction.
+
+        The keys are transactional ids, and the values are monotonic milliseconds.
+        """
         self.pause = CommitPause()
         self._expire_unused_ids = expire
 
@@ -99,7 +108,10 @@ class _LeaderState:
 class TransactionCoordinator(
     PartitionCoordinator[TransactionTable, TransactionCommand, Record, _LeaderState]
 ):
-    """Serves transactional producers. Its methods raise StreamlogError or a ReplicationError."""
+    """Begins, commits and aborts the transactions of the ids in one partition of `__transactions`.
+
+    Its methods raise StreamlogError or a ReplicationError.
+    """
 
     def __init__(
         self,
@@ -125,10 +137,14 @@ class TransactionCoordinator(
     # Requests of producers.
 
     async def init_producer(
-        self, name: str, timeout_ms: int, user: str, resumes: Producer | None = None
+        self,
+        transactional_id: str,
+        timeout_ms: int,
+        user: str,
+        resumed_producer: Producer | None = None,
     ) -> Producer:
         """Give a transactional id to a new producer instance, once its last transaction has ended."""
-        if name.startswith(NODE_TRANSACTIONAL_ID_PREFIX):
+        if transactional_id.startswith(NODE_TRANSACTIONAL_ID_PREFIX):
             error_message = f"transactional ids that begin with {NODE_TRANSACTIONAL_ID_PREFIX!r} are reserved for the nodes"
             raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         max_timeout_ms = self._settings.current.transaction_max_timeout_ms
@@ -138,97 +154,121 @@ class TransactionCoordinator(
                 f"the transaction timeout is {timeout_ms} ms, and must be from 1 to {max_timeout_ms} ms,"
                 " which is the nodes' transaction.max.timeout.ms",
             )
-        return await self.take_over(name, timeout_ms, user, resumes)
+        return await self.take_over(transactional_id, timeout_ms, user, resumed_producer)
 
     async def take_over(
-        self, name: str, timeout_ms: int, user: str = "", resumes: Producer | None = None
+        self,
+        transactional_id: str,
+        timeout_ms: int,
+        user: str = "",
+        resumed_producer: Producer | None = None,
     ) -> Producer:
         """Give a transactional id to a new producer instance, without validating the id or timeout."""
-        await self._require_markers_stored(name)  # Otherwise each retry would use up another epoch.
+        await self._require_markers_stored(
+            transactional_id
+        )  # Otherwise each retry would use up another epoch.
         entry = cast(
             "Entry",
-            await self._run_command(InitProducer(name, self._now_ms(), timeout_ms, user, resumes)),
+            await self._run_command(
+                InitProducer(transactional_id, self._now_ms(), timeout_ms, user, resumed_producer)
+            ),
         )
-        await self._require_markers_stored(name)
+        await self._require_markers_stored(transactional_id)
         return entry.producer
 
     async def add_to_transaction(
         self,
-        name: str,
+        transactional_id: str,
         producer: Producer,
         partitions: Sequence[tuple[int, int]],
         groups: Sequence[str],
-        connected_ms: float | None = None,
+        connected_at_ms: float | None = None,
     ) -> int:
         """Add partitions and consumer groups to a producer's transaction, which begins if necessary.
 
-        Return the transaction's serial number. `connected_ms` is the monotonic time at which the
+        Return the transaction's serial number. `connected_at_ms` is the monotonic time at which the
         producer opened its connection.
         """
-        await self._wait_for_markers(name)
-        if connected_ms is not None and not self.is_connection_outdated(name, connected_ms):
+        await self._wait_for_markers(transactional_id)
+        if connected_at_ms is not None and not self.is_connection_outdated(
+            transactional_id, connected_at_ms
+        ):
             # An End that is decided after this command must already find its connection outdated.
             leader_state = self.leader_state()
-            entry = self.state.get(name)
+            entry = self.state.get(transactional_id)
             if entry is not None and entry.producer == producer:
-                leader_state.newest_connection_ms[name] = connected_ms
+                leader_state.newest_connection_ms[transactional_id] = connected_at_ms
         command = AddToTransaction(
-            name,
+            transactional_id,
             self._now_ms(),
             producer,
             partitions,
             groups,
-            self._serial_with_stored_markers(name),
+            self._serial_with_stored_markers(transactional_id),
         )
         return cast("int", await self._run_command(command))
 
     async def confirm_added_to_transaction(
         self,
-        name: str,
+        transactional_id: str,
         producer: Producer,
         partitions: Sequence[tuple[int, int]],
         groups: Sequence[str],
         marked_serial: int,
     ) -> int:
-        """Check that the producer's open transaction has these partitions and groups.
+        """Check that the producer's open transaction includes these partitions and consumer groups.
 
-        Return the transaction's serial. A majority normally confirms the answer, because a deposed
-        coordinator could otherwise let a transaction begin in a partition after its marker. That step
-        is skipped if the transaction is newer than `marked_serial`, which is the serial of the caller's
-        latest marker, or 0 if that is unknown.
+        Return the transaction's serial number. A majority of replicas normally confirms the answer,
+        because a deposed coordinator could otherwise let a transaction begin in a partition after its
+        commit or abort marker. That step is skipped if the transaction is newer than `marked_serial`.
+        That is the serial number in the latest marker that the asking partition has stored for this
+        producer, or 0 if it is unknown.
         """
 
-        def serial_in(entry: Entry | None) -> int:
-            entry = machine.require_current_producer(entry, name, producer)
+        def checked_transaction_serial(entry: Entry | None) -> int:
+            entry = machine.require_current_producer(entry, transactional_id, producer)
             return machine.require_added_to_transaction(entry, partitions, groups)
 
         with suppress(StreamlogError):  # A majority confirms every refusal.
-            if marked_serial and (serial := serial_in(self.state.get(name))) > marked_serial:
+            if (
+                marked_serial
+                and (serial := checked_transaction_serial(self.state.get(transactional_id)))
+                > marked_serial
+            ):
                 return serial
-        return serial_in(await self.read(lambda state: state.get(name)))
+        return checked_transaction_serial(
+            await self.read(lambda state: state.get(transactional_id))
+        )
 
-    def is_connection_outdated(self, name: str, connected_ms: float) -> bool:
-        """Return whether the producer has used a connection that it opened later than `connected_ms`.
+    def is_connection_outdated(self, transactional_id: str, connected_at_ms: float) -> bool:
+        """Return whether the producer has used a connection that it opened later than `connected_at_ms`.
 
         The producer may then have abandoned the older connection.
         """
-        lead = self._leader_state
-        return lead is not None and connected_ms < lead.newest_connection_ms.get(name, connected_ms)
+        leader_state = self._leader_state
+        return leader_state is not None and connected_at_ms < leader_state.newest_connection_ms.get(
+            transactional_id, connected_at_ms
+        )
 
     async def end_transaction(
-        self, name: str, producer: Producer, *, commit: bool, new_epoch: bool
+        self, transactional_id: str, producer: Producer, *, commit: bool, new_epoch: bool
     ) -> Producer:
         """Commit or abort a transaction, and return the producer id and epoch with which to continue.
 
         Unless a partition is slow, readers see the outcome by the time this returns.
         """
-        marked_serial = self._serial_with_stored_markers(name)
+        marked_serial = self._serial_with_stored_markers(transactional_id)
         next_producer = await self._run_command(
             EndTransaction(
-                name, self._now_ms(), producer, commit, new_epoch, marked_serial=marked_serial
+                transactional_id,
+                self._now_ms(),
+                producer,
+                commit,
+                new_epoch,
+                marked_serial=marked_serial,
             )
         )
-        await self._wait_for_markers(name)
+        await self._wait_for_markers(transactional_id)
         return cast("Producer", next_producer)
 
     # Requests of operators.
@@ -239,19 +279,21 @@ class TransactionCoordinator(
         The transactions whose markers are all stored are first recorded as ended.
         """
         completions = [
-            self._run_command(CompleteTransaction(name, self._now_ms(), transaction.serial))
-            for name, transaction in self.leader_state().active.items()
+            self._run_command(
+                CompleteTransaction(transactional_id, self._now_ms(), transaction.serial)
+            )
+            for transactional_id, transaction in self.leader_state().active.items()
             if transaction.markers_stored.is_set()
         ]
         await asyncio.gather(*completions, return_exceptions=True)  # Their own tasks try again.
         return await self.read(lambda state: state)
 
-    async def interrupt(self, name: str, producer_id: int, serial: int) -> Phase | None:
+    async def interrupt(self, transactional_id: str, producer_id: int, serial: int) -> Phase | None:
         """Abort a transaction if it is running, and return its phase, or None if it is not known.
 
         Raises INVALID_TRANSACTION_STATE if it is being committed.
         """
-        entry = (await self.current_state()).get(name)
+        entry = (await self.current_state()).get(transactional_id)
         if (
             entry is not None
             and entry.is_latest_transaction(producer_id, serial)
@@ -259,22 +301,28 @@ class TransactionCoordinator(
         ):
             entry = cast(
                 "Entry | None",
-                await self._run_command(InterruptTransaction(name, self._now_ms(), serial)),
+                await self._run_command(
+                    InterruptTransaction(transactional_id, self._now_ms(), serial)
+                ),
             )
         if entry is None or not entry.is_latest_transaction(producer_id, serial):
             return None
         if entry.phase is Phase.COMMITTING:
             raise StreamlogError(
                 Reason.INVALID_TRANSACTION_STATE,
-                f"the transaction of {name!r} is committed, so it cannot be aborted any more",
+                f"the transaction of {transactional_id!r} is committed, so it cannot be aborted any more",
             )
-        await self._wait_for_markers(name)
+        await self._wait_for_markers(transactional_id)
         return entry.phase
 
     def active_transactions(self) -> list[Entry]:
         """Return the transactions that are running or ending, if this replica leads."""
-        names = self._leader_state.active if self._leader_state is not None else ()
-        return [entry for name in names if (entry := self.state.get(name)) is not None]
+        transactional_ids = self._leader_state.active if self._leader_state is not None else ()
+        return [
+            entry
+            for transactional_id in transactional_ids
+            if (entry := self.state.get(transactional_id)) is not None
+        ]
 
     # Requests of backups.
 
@@ -327,18 +375,18 @@ class TransactionCoordinator(
     def update_leader_state(
         self, leader_state: _LeaderState, records: Sequence[Record], state: TransactionTable
     ) -> None:
-        for name in dict.fromkeys(record.transactional_id for record in records):
-            entry = state.get(name)
-            transaction = leader_state.active.get(name)
+        for transactional_id in dict.fromkeys(record.transactional_id for record in records):
+            entry = state.get(transactional_id)
+            transaction = leader_state.active.get(transactional_id)
             is_active = entry is not None and entry.phase.is_active
             if transaction is not None and not (
                 is_active and entry and entry.serial == transaction.serial
             ):
-                leader_state.active.pop(name).finish()
+                leader_state.active.pop(transactional_id).finish()
             if is_active and entry is not None:
                 self._track_transaction(leader_state, entry, entry.timeout_ms)
             if entry is None:
-                leader_state.newest_connection_ms.pop(name, None)
+                leader_state.newest_connection_ms.pop(transactional_id, None)
 
     def on_machine_failed(self, failure: StateMachineFailed) -> None:
         report_failure(failure)
@@ -355,31 +403,34 @@ class TransactionCoordinator(
 
         Wake that task if the transaction's commit or abort is decided.
         """
-        name = entry.transactional_id
-        if (transaction := leader_state.active.get(name)) is None:
-            transaction = leader_state.active[name] = _ActiveTransaction(entry.serial)
+        transactional_id = entry.transactional_id
+        if (transaction := leader_state.active.get(transactional_id)) is None:
+            transaction = leader_state.active[transactional_id] = _ActiveTransaction(entry.serial)
             transaction.task = self._tasks.start(
-                self._drive_to_completion(name, transaction, remaining_ms), "transaction"
+                self._drive_to_completion(transactional_id, transaction, remaining_ms),
+                "transaction",
             )
         if entry.phase.is_ending:
             transaction.is_decided.set()
 
     async def _drive_to_completion(
-        self, name: str, transaction: _ActiveTransaction, remaining_ms: float
+        self, transactional_id: str, transaction: _ActiveTransaction, remaining_ms: float
     ) -> None:
         """Abort a transaction at its timeout unless it has ended, send its markers, and complete it."""
         if not await _is_set_within(transaction.is_decided, remaining_ms / 1_000):
             await self._retry_until_done(
-                InterruptTransaction(name, self._now_ms(), transaction.serial)
+                InterruptTransaction(transactional_id, self._now_ms(), transaction.serial)
             )
             await transaction.is_decided.wait()
-        entry = self.state.get(name)
+        entry = self.state.get(transactional_id)
         assert entry is not None
         self._count_outcome(entry)
         await self._send_markers(entry)
         transaction.markers_stored.set()
         await asyncio.sleep(COMPLETE_DELAY_S)  # The next transaction cancels this task.
-        await self._retry_until_done(CompleteTransaction(name, self._now_ms(), transaction.serial))
+        await self._retry_until_done(
+            CompleteTransaction(transactional_id, self._now_ms(), transaction.serial)
+        )
 
     def _count_outcome(self, entry: Entry) -> None:
         if entry.phase is Phase.COMMITTING:
@@ -409,15 +460,15 @@ class TransactionCoordinator(
         for bucket in self.state.buckets:
             await asyncio.sleep(0)
             expire_commands += [
-                ExpireTransactionalId(name, now_ms, expiration_ms)
-                for name, entry in bucket.items()
+                ExpireTransactionalId(transactional_id, now_ms, expiration_ms)
+                for transactional_id, entry in bucket.items()
                 if machine.is_expired(entry, now_ms, expiration_ms)
             ]
-        for batch_start in range(0, len(expire_commands), EXPIRED_AT_ONCE):
+        for batch_start in range(0, len(expire_commands), CONCURRENT_ID_EXPIRATIONS_MAX):
             await asyncio.gather(
                 *map(
                     self._retry_until_done,
-                    expire_commands[batch_start : batch_start + EXPIRED_AT_ONCE],
+                    expire_commands[batch_start : batch_start + CONCURRENT_ID_EXPIRATIONS_MAX],
                 )
             )
 
@@ -433,25 +484,29 @@ class TransactionCoordinator(
             assert isinstance(command, InitProducer | EndTransaction | InterruptTransaction)
             return await self._run_command(replace(command, spare_id=await self._new_producer_id()))
 
-    async def _wait_for_markers(self, name: str) -> bool:
+    async def _wait_for_markers(self, transactional_id: str) -> bool:
         """Wait briefly for the markers of an ending transaction. Return False if some are missing."""
-        transaction = None if self._leader_state is None else self._leader_state.active.get(name)
+        transaction = (
+            None if self._leader_state is None else self._leader_state.active.get(transactional_id)
+        )
         if transaction is None or not transaction.is_decided.is_set():
             return True
         return await _is_set_within(transaction.markers_stored, MARKER_WAIT_S)
 
-    def _serial_with_stored_markers(self, name: str) -> int | None:
+    def _serial_with_stored_markers(self, transactional_id: str) -> int | None:
         """Return the serial of an id's ending transaction if all its markers are stored, or else None."""
-        transaction = None if self._leader_state is None else self._leader_state.active.get(name)
+        transaction = (
+            None if self._leader_state is None else self._leader_state.active.get(transactional_id)
+        )
         return (
             transaction.serial
             if transaction is not None and transaction.markers_stored.is_set()
             else None
         )
 
-    async def _require_markers_stored(self, name: str) -> None:
-        if not await self._wait_for_markers(name):
-            raise machine.still_ending_error(name)
+    async def _require_markers_stored(self, transactional_id: str) -> None:
+        if not await self._wait_for_markers(transactional_id):
+            raise machine.still_ending_error(transactional_id)
         self.leader_state()
 
     def _now_ms(self) -> int:

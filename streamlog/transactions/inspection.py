@@ -1,11 +1,12 @@
 """Finds out, for an operator, which transactions the cluster has and where they are open.
 
 Coordinators know the transactions that they will end. Partitions and consumer groups know the
-transactions that are open in them, and each such record is an *opening*. A transaction is *lost* if
-it has an opening that its coordinator does not know, which only a forced recovery can cause.
+transactions that are open in them, and report each one as an `Opening` message. A transaction is
+*lost* if it is open somewhere but its coordinator does not know that, which only a forced recovery
+can cause.
 
-Invariant: an opening counts as lost only if it was seen both before and after its coordinator was
-asked. A transaction that begins or ends during the search is therefore never taken for a lost one.
+Invariant: a transaction counts as lost only if it was seen open both before and after its
+coordinator was asked. One that begins or ends during the search therefore never counts as lost.
 """
 
 from __future__ import annotations
@@ -37,16 +38,19 @@ from streamlog.transactions.v1 import inspection_pb2 as pb
 from streamlog.transactions.v1 import transactions_mapping as mapping
 from streamlog.v1.transaction_admin_service_pb2 import TransactionSummary
 
-OPENINGS_MAX: Final = 3_000
-"""The most openings that one node reports. It keeps the oldest, so lost ones are not hidden for long."""
-ENTRIES_AT_ONCE: Final = 20
+REPORTED_OPEN_TRANSACTIONS_MAX: Final = 3_000
+"""The most open transactions that one node reports to a search, counted once per partition or group.
+
+The node reports the oldest, so a transaction that its coordinator has lost is not hidden for long.
+"""
+TRANSACTIONAL_IDS_PER_REQUEST_MAX: Final = 20
 """The most transactional ids in one request to a coordinator. Each may name 10,000 partitions."""
 STEPS_PER_YIELD: Final = 200
 """The number of partitions or groups to visit before yielding to the event loop."""
 SEARCH_TIMEOUT_S: Final = 2.0
-_ENTRIES = "TransactionEntries"
-_PAGE = "TransactionPage"
-_SEARCH = "SearchTransactions"
+_FETCH_ENTRIES_METHOD = "TransactionEntries"
+_LIST_PAGE_METHOD = "TransactionPage"
+_SEARCH_TRANSACTIONS_METHOD = "SearchTransactions"
 
 
 class TransactionPart(NamedTuple):
@@ -105,30 +109,43 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         groups: GroupCoordinators,
         clock: Clock,
     ) -> None:
-        calls = data.leader_calls
+        leader_calls = data.leader_calls
         super().__init__(
-            "transactions", view, calls, transactions, cluster_version.VERSION_WITH_TRANSACTIONS
+            "transactions",
+            view,
+            leader_calls,
+            transactions,
+            cluster_version.VERSION_WITH_TRANSACTIONS,
         )
         self._partitions = data.partitions
         self._groups = groups
         self._clock = clock
-        calls.register(_ENTRIES, pb.EntriesRequest, self._serve_entries)
-        calls.register_with_owner(_PAGE, pb.PageRequest, self._serve_page)
-        calls.register(_SEARCH, pb.SearchRequest, self._serve_search)
+        leader_calls.register(_FETCH_ENTRIES_METHOD, pb.EntriesRequest, self._serve_entries)
+        leader_calls.register_with_owner(_LIST_PAGE_METHOD, pb.PageRequest, self._serve_page)
+        leader_calls.register(_SEARCH_TRANSACTIONS_METHOD, pb.SearchRequest, self._serve_search)
 
     async def list_page(
-        self, coordinator: PartitionId, request: pb.PageRequest, owner: Owner | None
+        self, coordinator_partition: PartitionId, request: pb.PageRequest, owner: Owner | None
     ) -> pb.PageResponse:
-        """Return the next transactions of a coordinator that the owner may describe."""
-        return await self._call_coordinator(coordinator, _PAGE, request, pb.PageResponse, owner)
+        """Return one page of the transactions of a coordinator, for ListTransactions.
 
-    async def find(self, name: str = "") -> TransactionSearchResult:
-        """Find the open transactions of one transactional id, or of all."""
-        open_transactions, unchecked_count = await self._search_open_transactions(name)
-        entries = await self._fetch_entries(
-            [name] if name else (part.transactional_id for part in open_transactions)
+        Transactional ids that the requesting user, `owner`, may not describe are left out.
+        """
+        return await self._call_coordinator(
+            coordinator_partition, _LIST_PAGE_METHOD, request, pb.PageResponse, owner
         )
-        members_by_id = {
+
+    async def find(self, wanted_transactional_id: str = "") -> TransactionSearchResult:
+        """Find the open transactions of one transactional id, or of all."""
+        open_transactions, unchecked_count = await self._search_open_transactions(
+            wanted_transactional_id
+        )
+        entries = await self._fetch_entries(
+            [wanted_transactional_id]
+            if wanted_transactional_id
+            else (part.transactional_id for part in open_transactions)
+        )
+        partitions_and_groups_by_id = {
             transactional_id: frozenset((*entry.partitions, *entry.groups))
             for transactional_id, entry in entries.items()
         }
@@ -136,10 +153,13 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
             part
             for part in open_transactions
             if not part.belongs_to(entries.get(part.transactional_id))
-            or (part.group or part.partition) not in members_by_id[part.transactional_id]
+            or (part.group or part.partition)
+            not in partitions_and_groups_by_id[part.transactional_id]
         ]
         if lost_parts:
-            open_transactions, unchecked_count = await self._search_open_transactions(name)
+            open_transactions, unchecked_count = await self._search_open_transactions(
+                wanted_transactional_id
+            )
         return TransactionSearchResult(
             open_transactions,
             entries,
@@ -147,26 +167,30 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
             unchecked_count,
         )
 
-    async def _fetch_entries(self, names: Iterable[str]) -> dict[str, Entry]:
-        names_by_coordinator: dict[PartitionId, list[str]] = {}
-        for name in dict.fromkeys(names):
-            names_by_coordinator.setdefault(await self._partition_of(name), []).append(name)
+    async def _fetch_entries(self, requested_ids: Iterable[str]) -> dict[str, Entry]:
+        ids_by_coordinator: dict[PartitionId, list[str]] = {}
+        for transactional_id in dict.fromkeys(requested_ids):
+            ids_by_coordinator.setdefault(await self._partition_of(transactional_id), []).append(
+                transactional_id
+            )
         entries: dict[str, Entry] = {}
-        for coordinator_partition, transactional_ids in names_by_coordinator.items():
-            for batch_start in range(0, len(transactional_ids), ENTRIES_AT_ONCE):
+        for coordinator_partition, transactional_ids in ids_by_coordinator.items():
+            for batch_start in range(0, len(transactional_ids), TRANSACTIONAL_IDS_PER_REQUEST_MAX):
                 request = pb.EntriesRequest(
-                    transactional_ids=transactional_ids[batch_start : batch_start + ENTRIES_AT_ONCE]
+                    transactional_ids=transactional_ids[
+                        batch_start : batch_start + TRANSACTIONAL_IDS_PER_REQUEST_MAX
+                    ]
                 )
                 for entry_proto in (
                     await self._call_coordinator(
-                        coordinator_partition, _ENTRIES, request, pb.EntriesResponse
+                        coordinator_partition, _FETCH_ENTRIES_METHOD, request, pb.EntriesResponse
                     )
                 ).entries:
                     entries[entry_proto.transactional_id] = mapping.entry_from_proto(entry_proto)
         return entries
 
     async def _search_open_transactions(
-        self, name: str
+        self, transactional_id: str
     ) -> tuple[dict[TransactionPart, pb.Opening], int]:
         """Ask all leaders which transactions are open in their partitions and consumer groups.
 
@@ -174,16 +198,18 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         """
         partitions = await self._all_partitions()
         partition_by_leader: dict[NodeId | None, PartitionId] = {}
-        for count, partition in enumerate(partitions, start=1):
-            await _yield_periodically(count)
+        for visited_count, partition in enumerate(partitions, start=1):
+            await _yield_periodically(visited_count)
             partition_by_leader.setdefault(self._calls.leader_of(partition), partition)
         partition_by_leader.pop(None, None)
 
         async def ask(to: PartitionId) -> pb.SearchResponse:
             with suppress(StreamlogError, TimeoutError):
                 async with asyncio.timeout(SEARCH_TIMEOUT_S):
-                    request = pb.SearchRequest(transactional_id=name)
-                    return await self._calls.call(to, _SEARCH, request, pb.SearchResponse)
+                    request = pb.SearchRequest(transactional_id=transactional_id)
+                    return await self._calls.call(
+                        to, _SEARCH_TRANSACTIONS_METHOD, request, pb.SearchResponse
+                    )
             return pb.SearchResponse()
 
         responses = await asyncio.gather(*map(ask, partition_by_leader.values()))
@@ -204,9 +230,12 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
 
     async def _all_partitions(self) -> list[PartitionId]:
         partition_ids: list[PartitionId] = []
-        for count, topic in enumerate(self._view.topics(), start=1):
-            await _yield_periodically(count)
-            partition_ids += [(topic.topic_id, number) for number in range(len(topic.partitions))]
+        for visited_count, topic in enumerate(self._view.topics(), start=1):
+            await _yield_periodically(visited_count)
+            partition_ids += [
+                (topic.topic_id, partition_number)
+                for partition_number in range(len(topic.partitions))
+            ]
         return partition_ids
 
     # Answers to other nodes.
@@ -226,13 +255,15 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         buckets = (await self._local_coordinator(partition).current_state()).buckets
         response = pb.PageResponse()
         now_ms = self._clock.wall_ms()
-        kind = ResourceType.TRANSACTIONAL_ID
+        resource_type = ResourceType.TRANSACTIONAL_ID
         for bucket_index in range(request.bucket, len(buckets)):
             after_id = request.after if bucket_index == request.bucket else ""
-            for name, entry in sorted(buckets[bucket_index].items()):
-                should_list = name > after_id and (request.include_idle or entry.phase.is_active)
+            for transactional_id, entry in sorted(buckets[bucket_index].items()):
+                should_list = transactional_id > after_id and (
+                    request.include_idle or entry.phase.is_active
+                )
                 if should_list and not why_owner_denied(
-                    self._view, owner, Operation.DESCRIBE, kind, name
+                    self._view, owner, Operation.DESCRIBE, resource_type, transactional_id
                 ):
                     response.transactions.append(summary_of(entry, now_ms))
                     if len(response.transactions) == request.limit:
@@ -247,8 +278,8 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
     ) -> pb.SearchResponse:
         response = pb.SearchResponse()
         oldest_transactions = _OldestOpenTransactions(request.transactional_id)
-        for count, partition_id in enumerate(await self._all_partitions(), start=1):
-            await _yield_periodically(count)
+        for visited_count, partition_id in enumerate(await self._all_partitions(), start=1):
+            await _yield_periodically(visited_count)
             with suppress(StreamlogError):
                 if await self._search_partition(partition_id, oldest_transactions):
                     response.partition_count += 1
@@ -263,7 +294,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
         if not (partition.is_leader and partition.group.is_established_leader):
             return False
         for transaction in partition.transactions.table().open.values():
-            offset = partition.creation.offset_at(transaction.position)
+            first_offset = partition.creation.offset_at(transaction.position)
             part = TransactionPart(
                 transaction.transactional_id,
                 transaction.producer_id,
@@ -271,15 +302,15 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
                 partition_id,
                 "",
             )
-            oldest_transactions.add(part, transaction.began_at_ms, offset)
+            oldest_transactions.add(part, transaction.began_at_ms, first_offset)
         if partition.transactions.table().open:
             await asyncio.sleep(0)
         if (coordinator := self._groups.coordinator(partition.creation.group_id)) is None:
             return True
         if not coordinator.is_leading:
             return False
-        for count, group in enumerate(coordinator.state.groups.values(), start=1):
-            await _yield_periodically(count)
+        for visited_count, group in enumerate(coordinator.state.groups.values(), start=1):
+            await _yield_periodically(visited_count)
             for staged_offsets in group.staged:
                 part = TransactionPart(
                     staged_offsets.transactional_id,
@@ -293,7 +324,7 @@ class TransactionInspector(CoordinatorForwarder[TransactionCoordinator]):
 
 
 class _OldestOpenTransactions:
-    """Collects the OPENINGS_MAX oldest transactions that are open in partitions or consumer groups.
+    """Collects the REPORTED_OPEN_TRANSACTIONS_MAX oldest transactions that are open in partitions or consumer groups.
 
     If a transactional id is given, only that id's transactions count.
     """
@@ -304,8 +335,12 @@ class _OldestOpenTransactions:
 
     def add(self, place: TransactionPart, began_at_ms: int, first_offset: int) -> None:
         if self._name in {"", place.transactional_id}:
-            push = heapq.heappush if len(self._heap) < OPENINGS_MAX else heapq.heappushpop
-            push(self._heap, (-began_at_ms, place, first_offset))
+            push_to_heap = (
+                heapq.heappush
+                if len(self._heap) < REPORTED_OPEN_TRANSACTIONS_MAX
+                else heapq.heappushpop
+            )
+            push_to_heap(self._heap, (-began_at_ms, place, first_offset))
 
     def sorted(self) -> list[pb.Opening]:
         return [
@@ -317,12 +352,12 @@ class _OldestOpenTransactions:
                 partition=part.partition[1],
                 group=part.group,
                 first_offset=first_offset,
-                began_at_ms=-negative_ms,
+                began_at_ms=-negated_began_at_ms,
             )
-            for negative_ms, part, first_offset in sorted(self._heap, reverse=True)
+            for negated_began_at_ms, part, first_offset in sorted(self._heap, reverse=True)
         ]
 
 
-async def _yield_periodically(count: int) -> None:
-    if count % STEPS_PER_YIELD == 0:
+async def _yield_periodically(visited_count: int) -> None:
+    if visited_count % STEPS_PER_YIELD == 0:
         await asyncio.sleep(0)

@@ -26,8 +26,12 @@ from streamlog.transactions.v1 import transactions_pb2 as pb
 
 TIMEOUT_MS_MAX: Final = 160_000
 LOST_AFTER_MS: Final = TIMEOUT_MS_MAX + 20_000
-"""How long a participant waits for a marker before it asks the coordinator about the transaction."""
-_BEGIN = "BeginOwnTransactions"
+"""How long a queue or hub holds a transaction's work without receiving its commit or abort marker.
+
+After this many milliseconds, the node asks the transaction's coordinator to abort it or to report
+its outcome.
+"""
+_INIT_PRODUCER_METHOD = "BeginOwnTransactions"
 _COMMIT = "CommitOwnTransaction"
 
 
@@ -53,27 +57,30 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
         self.participants = transactions.markers.participants
         self._first_seen_ms: dict[markers.StagedTransaction, float] = {}
         partition_server.admit_transaction = self._admit_append
-        calls.register(_BEGIN, pb.BeginRequest, self._serve_begin)
+        calls.register(_INIT_PRODUCER_METHOD, pb.BeginRequest, self._serve_begin)
         calls.register(_COMMIT, pb.Writer, self._serve_commit)
 
-    async def init_producer(self, name: str, timeout_ms: int) -> pb.Writer:
+    async def init_producer(self, transactional_id: str, timeout_ms: int) -> pb.Writer:
         """Return a new producer instance for an id, after aborting any earlier transaction of it."""
-        request = pb.BeginRequest(transactional_id=name, timeout_ms=timeout_ms)
+        request = pb.BeginRequest(transactional_id=transactional_id, timeout_ms=timeout_ms)
         producer = await self._calls.call(
-            await self._partition_of(name), _BEGIN, request, pb.Producer
+            await self._partition_of(transactional_id), _INIT_PRODUCER_METHOD, request, pb.Producer
         )
-        return pb.Writer(transactional_id=name, producer=producer)
+        return pb.Writer(transactional_id=transactional_id, producer=producer)
 
     async def commit(self, writer: pb.Writer) -> pb.Writer:
         """Commit a producer's transaction, and return the producer id and epoch for its next one."""
-        coordinator_partition = await self._partition_of(name := writer.transactional_id)
+        coordinator_partition = await self._partition_of(
+            transactional_id := writer.transactional_id
+        )
         producer = await self._calls.call(coordinator_partition, _COMMIT, writer, pb.Producer)
-        return pb.Writer(transactional_id=name, producer=producer)
+        return pb.Writer(transactional_id=transactional_id, producer=producer)
 
     async def join(self, at: LocalPartition, writer: pb.Writer) -> int:
-        """Add the partition of a queue coordinator or a hub to a transaction, and return its serial.
+        """Add the partition of a queue coordinator or a hub to the transaction of `writer`.
 
-        The caller must record its work for the transaction before its next `await`.
+        Return the transaction's serial number. The caller must record its work for the transaction before
+        its next `await`.
         """
         return await self._transactional_writes.join(
             at, TransactionWriter(writer.transactional_id, _producer_of(writer), True)
@@ -95,7 +102,7 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
             transaction: self._first_seen_ms.get(transaction, now_ms)
             for transaction in staged_transactions
         }
-        for partition_id, name, producer_id, serial in [
+        for partition_id, transactional_id, producer_id, serial in [
             transaction
             for transaction, first_seen_ms in self._first_seen_ms.items()
             if now_ms > first_seen_ms + LOST_AFTER_MS
@@ -103,7 +110,7 @@ class InternalTransactions(CoordinatorForwarder[TransactionCoordinator]):
             with suppress(StreamlogError):
                 if (
                     response := await self._transactional_writes.request_abort(
-                        name, producer_id, serial
+                        transactional_id, producer_id, serial
                     )
                 ).is_unknown:
                     marker = pb.MarkerRequest(

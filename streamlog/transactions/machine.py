@@ -1,14 +1,17 @@
-"""Decides the commands of a transaction coordinator. It is pure.
+"""The state machine of a transaction coordinator, which turns commands into records without I/O.
+
+The commands move a transactional id between these phases:
 
     EMPTY, COMMITTED, ABORTED --Add--> OPEN --End, Interrupt, Init--> COMMITTING, ABORTING
     COMMITTING --Complete--> COMMITTED              ABORTING --Complete--> ABORTED
 
-A producer instance is *fenced* by giving its transactional id a newer epoch. An instance that may not
-have received its own newer epoch stays the entry's `predecessor`, so that it can ask again.
+A producer instance is *fenced* by giving its transactional id a newer epoch. An instance that may
+not have received its own newer epoch stays the entry's `predecessor`, so that it can ask again.
 
 Invariants:
-- A transaction's outcome is decided once, and a repeated End gets the same answer. For a commit, that
-  holds even after other instances have written, because the entry keeps its latest `committers`.
+- A transaction's outcome is decided once, and a repeated End gets the same answer. For a commit,
+  that holds even after other instances have written, because the entry's `committers` lists the
+  latest instances that committed.
 - No transaction begins before all markers of the one before it are stored.
 """
 
@@ -37,14 +40,20 @@ from streamlog.transactions.v1 import transactions_mapping as mapping
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
 EPOCH_MAX: Final = 32_766
-"""Kafka's epochs have 16 bits. After this one, the transactional id gets another producer id."""
+"""The highest producer epoch, because Kafka's epochs have 16 bits.
+
+After this epoch, the transactional id gets a new producer id.
+"""
 IDS_MAX: Final = 100_000
 """The most transactional ids of one coordinator."""
 PARTITIONS_MAX: Final = 10_000
 GROUPS_MAX: Final = 16
 """The most consumer groups in one transaction. PARTITIONS_MAX limits its partitions."""
 COMMITTERS_MAX: Final = 16
-"""The most replaced instances of one transactional id that can still have their commit confirmed."""
+"""How many earlier producer instances that committed are remembered for one transactional id.
+
+Such an instance can repeat its commit request and get the same answer, although it was replaced.
+"""
 SNAPSHOT_FORMAT_VERSION: Final = 1
 
 
@@ -64,22 +73,28 @@ class InitProducer(_Command):
     timeout_ms: int
     user: str
     resumes: Producer | None
-    """The instance's current epoch, if it only wants a new one. It then fences no other instance."""
+    """The producer id and epoch of a running producer that only wants a new epoch, or else None.
+
+    Such a request cannot fence another instance of the producer.
+    """
     spare_id: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class AddToTransaction(_Command):
-    """Adds partitions and groups to a transaction before it writes to them.
+    """The command that adds partitions and consumer groups to a transaction before it writes to them.
 
-    The response is its serial.
+    The response is the transaction's serial number.
     """
 
     producer: Producer
     partitions: Sequence[tuple[int, int]]
     groups: Sequence[str]
     marked_serial: int | None = None
-    """The serial of a transaction whose markers are all stored, so that it needs no Complete first."""
+    """The serial number of the id's previous transaction if all its markers are stored, or else None.
+
+    That transaction then counts as complete without a separate `CompleteTransaction` command.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +107,10 @@ class EndTransaction(_Command):
     """Whether each transaction has its own epoch (KIP-890), which fences its late requests."""
     spare_id: int | None = None
     marked_serial: int | None = None
-    """The serial of a transaction whose markers are all stored, so that it needs no Complete first."""
+    """The serial number of the id's ending transaction if all its markers are stored, or else None.
+
+    That transaction then counts as complete without a separate `CompleteTransaction` command.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -180,20 +198,20 @@ class TransactionMachine(StateMachine[TransactionTable, TransactionCommand, Reco
         return record
 
     def snapshot(self, state: TransactionTable) -> bytes:
-        message = pb.TransactionSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
+        snapshot_proto = pb.TransactionSnapshot(format_version=SNAPSHOT_FORMAT_VERSION)
         for entry in sorted(state, key=lambda entry: entry.transactional_id):
-            mapping.entry_to_proto(entry, message.entries.add())
-        return message.SerializeToString(deterministic=True)
+            mapping.entry_to_proto(entry, snapshot_proto.entries.add())
+        return snapshot_proto.SerializeToString(deterministic=True)
 
     def restore(self, data: bytes) -> TransactionTable:
         """Rebuild the state from a snapshot. Raises ValueError or DecodeError."""
-        message = pb.TransactionSnapshot.FromString(data)
-        if message.format_version != SNAPSHOT_FORMAT_VERSION:
+        snapshot_proto = pb.TransactionSnapshot.FromString(data)
+        if snapshot_proto.format_version != SNAPSHOT_FORMAT_VERSION:
             raise ValueError(
-                f"a snapshot of __transactions has format version {message.format_version}, and this"
+                f"a snapshot of __transactions has format version {snapshot_proto.format_version}, and this"
                 f" release reads {SNAPSHOT_FORMAT_VERSION}; was the node downgraded?"
             )
-        return TransactionTable.from_entries(map(mapping.entry_from_proto, message.entries))
+        return TransactionTable.from_entries(map(mapping.entry_from_proto, snapshot_proto.entries))
 
 
 def require_current_producer(
@@ -297,14 +315,12 @@ def _next_committers(entry: Entry) -> tuple[Producer, ...]:
 def _decide_add(entry: Entry, command: AddToTransaction) -> CommandDecision[Record]:
     _check_not_ending(entry)
     partitions, groups = _not_yet_added(entry, command.partitions, command.groups)
-    for count, limit, noun in (
+    for count, limit, resource_noun in (
         (len(entry.partitions) + len(partitions), PARTITIONS_MAX, "partitions"),
         (len(entry.groups) + len(groups), GROUPS_MAX, "consumer groups"),
     ):
         if count > limit:
-            error_message = (
-                f"the transaction would have {count} {noun}, and at most {limit} are allowed"
-            )
+            error_message = f"the transaction would have {count} {resource_noun}, and at most {limit} are allowed"
             raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     if entry.phase is not Phase.OPEN:
         new_entry = replace(_next_transaction(entry, command), partitions=partitions, groups=groups)
@@ -317,8 +333,8 @@ def _decide_add(entry: Entry, command: AddToTransaction) -> CommandDecision[Reco
 
 def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision[Record]:
     if entry is not None and _is_repeated_end(entry, command):
-        is_own_epoch = command.new_epoch and command.producer == entry.predecessor
-        return CommandDecision((), entry.producer if is_own_epoch else command.producer)
+        has_bumped_epoch = command.new_epoch and command.producer == entry.predecessor
+        return CommandDecision((), entry.producer if has_bumped_epoch else command.producer)
     entry = require_current_producer(entry, command.transactional_id, command.producer)
     if entry.phase is not Phase.OPEN:
         if command.commit or not command.new_epoch:
@@ -333,8 +349,8 @@ def _decide_end(entry: Entry | None, command: EndTransaction) -> CommandDecision
     phase = Phase.COMMITTING if command.commit else Phase.ABORTING
     entry = replace(entry, phase=phase, changed_at_ms=command.now_ms)
     if command.new_epoch:
-        successor = _next_epoch(entry.producer, command.spare_id)
-        entry = replace(entry, producer=successor, predecessor=entry.producer)
+        next_producer = _next_epoch(entry.producer, command.spare_id)
+        entry = replace(entry, producer=next_producer, predecessor=entry.producer)
     return CommandDecision((entry,), entry.producer)
 
 
@@ -426,13 +442,13 @@ def still_ending_error(transactional_id: str) -> StreamlogError:
     )
 
 
-def _next_epoch(producer: Producer, spare_id: int | None) -> Producer:
+def _next_epoch(producer: Producer, unused_producer_id: int | None) -> Producer:
     """Return the producer's next epoch, with a new producer id after EPOCH_MAX.
 
     Raises ProducerIdNeeded.
     """
     if producer.epoch < EPOCH_MAX:
         return Producer(producer.producer_id, producer.epoch + 1)
-    if spare_id is None:
+    if unused_producer_id is None:
         raise ProducerIdNeeded
-    return Producer(spare_id, 0)
+    return Producer(unused_producer_id, 0)

@@ -120,9 +120,11 @@ class TransactionMarkers:
         if coordinator is None or coordinator.group is not partition.group:
             raise leader_unavailable_error("the group's coordinator is being started")
         partition.transactions.coordinator_queries.invalidate_queries(marker.producer_id)
-        name = GroupName(marker.group)
+        group_name = GroupName(marker.group)
         now_ms = self._clock.wall_ms()
         await coordinator.end_staging(
-            ResolveStagedOffsets(name, marker.producer_id, marker.serial, marker.committed, now_ms)
+            ResolveStagedOffsets(
+                group_name, marker.producer_id, marker.serial, marker.committed, now_ms
+            )
         )
         return MarkerResponse()

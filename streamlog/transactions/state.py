@@ -12,7 +12,10 @@ from enum import Enum
 from typing import Final, assert_never
 
 BUCKETS: Final = 256
-"""The number of dictionaries that hold the entries, so that a change copies only a small one."""
+"""The number of hash buckets over which a coordinator's transactional ids are spread.
+
+The state is immutable, and this way a change copies only one small dictionary.
+"""
 
 
 class Phase(Enum):
@@ -32,7 +35,7 @@ class Phase(Enum):
 
     @property
     def is_active(self) -> bool:
-        """Whether the coordinator has work left for the transaction."""
+        """Whether the transaction is still open, or is being committed or aborted."""
         return self is Phase.OPEN or self.is_ending
 
     @property
@@ -99,37 +102,37 @@ class TransactionTable:
 
     buckets: tuple[Mapping[str, Entry], ...] = ({},) * BUCKETS
     ids_per_user: Mapping[str, int] = field(default_factory=dict)
-    """The number of entries of each user."""
+    """The number of transactional ids that each user has at this coordinator."""
 
     def __iter__(self) -> Iterator[Entry]:
         return (entry for bucket in self.buckets for entry in bucket.values())
 
     def get(self, transactional_id: str) -> Entry | None:
-        """Return the id's entry, or None."""
+        """Return the state of a transactional id, or None if the id is unknown."""
         return self.buckets[_bucket_of(transactional_id)].get(transactional_id)
 
     def with_record(self, record: Record) -> TransactionTable:
-        """Return the state after a record."""
-        name = record.transactional_id
-        previous_entry = self.get(name)
-        bucket_index = _bucket_of(name)
+        """Return a copy of this table with one record of the coordinator's log applied."""
+        transactional_id = record.transactional_id
+        previous_entry = self.get(transactional_id)
+        bucket_index = _bucket_of(transactional_id)
         bucket = dict(self.buckets[bucket_index])
         id_counts_by_user = self.ids_per_user
         match record:
             case Entry():
-                bucket[name] = record
+                bucket[transactional_id] = record
                 if previous_entry is None:
                     id_counts_by_user = _with_adjusted_id_count(id_counts_by_user, record.user, 1)
             case Extended():
                 if previous_entry is not None:
-                    bucket[name] = replace(
+                    bucket[transactional_id] = replace(
                         previous_entry,
                         partitions=previous_entry.partitions + record.partitions,
                         groups=previous_entry.groups + record.groups,
                     )
             case Expired():
                 if previous_entry is not None:
-                    del bucket[name]
+                    del bucket[transactional_id]
                     id_counts_by_user = _with_adjusted_id_count(
                         id_counts_by_user, previous_entry.user, -1
                     )

@@ -1,7 +1,8 @@
-"""A node's transaction coordinators, and the way in which every protocol writes in a transaction.
+"""Runs a node's transaction coordinators, and admits the transactional writes of every protocol.
 
-A producer sends `init`, `add` and `end` to its coordinator, which `routing` finds. It sends batches
-and offsets to other nodes, which call `admit` or `stage_offsets`. Those ask the coordinator first.
+A producer sends its requests to initialize, extend and end a transaction to its coordinator, which
+`routing` finds. It sends batches and consumer group offsets to the nodes that store them. Those
+nodes call `admit` or `stage_offsets`, which first check the transaction with its coordinator.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ from streamlog.transactions.state import Entry, Phase, Producer
 from streamlog.transactions.v1 import transactions_pb2 as pb
 
 ID_CHARACTERS_MAX: Final = 249
-_JOIN: Final = "JoinTransaction"
-_ABANDON: Final = "AbandonTransaction"
+_JOIN_TRANSACTION_METHOD: Final = "JoinTransaction"
+_ABORT_TRANSACTION_METHOD: Final = "AbandonTransaction"
 
 
 class TransactionWriter(NamedTuple):
@@ -90,14 +91,16 @@ class TransactionCoordinators(CoordinatorSet[TransactionCoordinator]):
     async def start(self) -> None:
         self._start_once_topic_exists()
 
-    async def entry_of(self, name: str) -> Entry | None:
+    async def entry_of(self, transactional_id: str) -> Entry | None:
         """Return the state of a transactional id whose coordinator is on this node.
 
         Raises StreamlogError.
         """
-        return (await self.routing.call(name, TransactionCoordinator.current_state)).get(name)
+        return (
+            await self.routing.call(transactional_id, TransactionCoordinator.current_state)
+        ).get(transactional_id)
 
-    def check_id(self, name: str) -> None:
+    def check_id(self, transactional_id: str) -> None:
         """Raise StreamlogError unless the cluster has transactions and the id is valid."""
         state = self._cluster.view.state
         required_version = cluster_version.VERSION_WITH_TRANSACTIONS
@@ -108,10 +111,10 @@ class TransactionCoordinators(CoordinatorSet[TransactionCoordinator]):
                 "transactions", required_version, current_version
             )
             raise StreamlogError(Reason.UNSUPPORTED_VERSION, error_message)
-        if not (1 <= len(name) <= ID_CHARACTERS_MAX and name.isprintable()):
+        if not (1 <= len(transactional_id) <= ID_CHARACTERS_MAX and transactional_id.isprintable()):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"the transactional id is {name[:60]!r}, with {len(name)} characters; it must have 1"
+                f"the transactional id is {transactional_id[:60]!r}, with {len(transactional_id)} characters; it must have 1"
                 f" to {ID_CHARACTERS_MAX} printable ones",
             )
 
@@ -130,20 +133,26 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         coordinators: TransactionCoordinators,
         check_id: Callable[[str], None],
     ) -> None:
-        calls = data.leader_calls
-        version = cluster_version.VERSION_WITH_TRANSACTIONS
-        super().__init__("transactions", cluster.view, calls, coordinators, version)
+        leader_calls = data.leader_calls
+        required_cluster_version = cluster_version.VERSION_WITH_TRANSACTIONS
+        super().__init__(
+            "transactions", cluster.view, leader_calls, coordinators, required_cluster_version
+        )
         self._check_id = check_id
-        calls.register(_JOIN, pb.JoinRequest, self._serve_join)
-        calls.register(_ABANDON, pb.AbandonRequest, self._serve_abort_request)
+        leader_calls.register(_JOIN_TRANSACTION_METHOD, pb.JoinRequest, self._serve_join)
+        leader_calls.register(
+            _ABORT_TRANSACTION_METHOD, pb.AbandonRequest, self._serve_abort_request
+        )
 
     async def admit(self, partition: LocalPartition, writer: TransactionWriter) -> None:
         """Open the writer's transaction in a partition, so that it may append batches there.
 
         Only the transaction's first call for a partition waits for the coordinator.
         """
-        name, producer, _ = writer
-        if not partition.transactions.is_open(name, producer.producer_id, producer.epoch):
+        transactional_id, producer, _ = writer
+        if not partition.transactions.is_open(
+            transactional_id, producer.producer_id, producer.epoch
+        ):
             topic_partition = pb.TopicPartition(
                 topic_id=partition.topic_id, partition=partition.number
             )
@@ -153,7 +162,7 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
             request = pb.JoinRequest(partitions=[topic_partition], marked_serial=marked_serial)
             ask_coordinator = partial(self._ask_coordinator, writer, request)
             await partition.transactions.begin(
-                name, producer.producer_id, producer.epoch, ask_coordinator
+                transactional_id, producer.producer_id, producer.epoch, ask_coordinator
             )
 
     async def stage_offsets(
@@ -161,11 +170,11 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         located_coordinator: LocatedCoordinator[GroupCoordinator],
         writer: TransactionWriter,
         command: StageOffsets,
-        check: Callable[[], None] | None = None,
+        check_offsets: Callable[[], None] | None = None,
     ) -> None:
         """Store consumer group offsets that take effect when the writer's transaction commits.
 
-        `check` may refuse the offsets by raising an error. It is called after the coordinator has
+        `check_offsets` may refuse the offsets by raising an error. It is called after the coordinator has
         confirmed the writer, and no other offsets are stored between that call and these offsets. This
         method may also raise GroupError.
         """
@@ -176,8 +185,8 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         serial = await located_coordinator.partition.transactions.coordinator_queries.ask(
             producer_id, ask_coordinator
         )
-        if check is not None:
-            check()
+        if check_offsets is not None:
+            check_offsets()
         await located_coordinator.coordinator.stage_offsets(
             replace(
                 command,
@@ -188,13 +197,18 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
         )
 
     async def join(self, at: LocalPartition, writer: TransactionWriter) -> int:
-        """Add the partition of a `TransactionParticipant` to a transaction, and return its serial.
+        """Add the partition of a queue coordinator or a hub to the transaction of `writer`.
 
-        The caller must record its work for the transaction before its next `await`.
+        Return the transaction's serial number. The caller, a `TransactionParticipant`, must record its
+        work for the transaction before its next `await`.
         """
-        asker = pb.TopicPartition(topic_id=at.topic_id, partition=at.number)
-        question = partial(self._ask_coordinator, writer, pb.JoinRequest(partitions=[asker]))
-        return await at.transactions.coordinator_queries.ask(writer.producer.producer_id, question)
+        topic_partition = pb.TopicPartition(topic_id=at.topic_id, partition=at.number)
+        ask_coordinator = partial(
+            self._ask_coordinator, writer, pb.JoinRequest(partitions=[topic_partition])
+        )
+        return await at.transactions.coordinator_queries.ask(
+            writer.producer.producer_id, ask_coordinator
+        )
 
     async def abort(self, partition: LocalPartition, transaction: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
@@ -214,27 +228,33 @@ class TransactionalWrites(CoordinatorForwarder[TransactionCoordinator]):
                 " instead of aborted",
             )
 
-    async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
+    async def interrupt(self, transactional_id: str, producer_id: int, serial: int) -> bool:
         """Ask a transaction's coordinator to abort it, and return whether abort markers will follow."""
-        return not (await self.request_abort(name, producer_id, serial)).is_unknown
+        return not (await self.request_abort(transactional_id, producer_id, serial)).is_unknown
 
-    async def request_abort(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
+    async def request_abort(
+        self, transactional_id: str, producer_id: int, serial: int
+    ) -> pb.AbandonResponse:
         """Ask a coordinator to abort a transaction, and return what it knows about the outcome."""
-        request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
-        coordinator_partition = await self._partition_of(name)
+        request = pb.AbandonRequest(
+            transactional_id=transactional_id, producer_id=producer_id, serial=serial
+        )
+        coordinator_partition = await self._partition_of(transactional_id)
         return await self._call_coordinator(
-            coordinator_partition, _ABANDON, request, pb.AbandonResponse
+            coordinator_partition, _ABORT_TRANSACTION_METHOD, request, pb.AbandonResponse
         )
 
     async def _ask_coordinator(self, writer: TransactionWriter, request: pb.JoinRequest) -> int:
-        name, producer, request.add = writer
-        self._check_id(name)
-        request.transactional_id = name
+        transactional_id, producer, request.add = writer
+        self._check_id(transactional_id)
+        request.transactional_id = transactional_id
         request.producer.producer_id = producer.producer_id
         request.producer.epoch = producer.epoch
-        coordinator_partition = await self._partition_of(name)
+        coordinator_partition = await self._partition_of(transactional_id)
         return (
-            await self._call_coordinator(coordinator_partition, _JOIN, request, pb.JoinResponse)
+            await self._call_coordinator(
+                coordinator_partition, _JOIN_TRANSACTION_METHOD, request, pb.JoinResponse
+            )
         ).serial
 
     async def _serve_join(

@@ -110,7 +110,7 @@ def appender(cluster, node):
 async def restart(cluster, node, entry, monkeypatch):
     cluster.signal(node, signal.SIGTERM)
     until(lambda: cluster.exit_code(node) is not None, "the node has stopped")
-    assert cluster.exit_code(node) == 0, cluster.how_it_ended(node)
+    assert cluster.exit_code(node) == 0, cluster.describe_node_exit(node)
     cluster.kill(node)  # This closes its pipe.
     monkeypatch.setattr(local_cluster, "NODE_ENTRY_SCRIPT", entry)
     await cluster.restart(node)

@@ -81,7 +81,7 @@ async def stop(cluster: LocalCluster) -> None:
     async with asyncio.timeout(STOP_S):
         while cluster.exit_code(1) is None:
             await asyncio.sleep(0.05)
-    assert cluster.exit_code(1) == 0, cluster.how_it_ended(1)
+    assert cluster.exit_code(1) == 0, cluster.describe_node_exit(1)
     await cluster.stop()  # which only closes what led to it
 
 

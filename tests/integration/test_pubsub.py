@@ -185,7 +185,7 @@ async def test_only_the_latest_delivery_is_acknowledged_exactly_once(one, two):
     await refused("INVALID_ARGUMENT", "expired", one.ack(stale))
     ids = [f"{number:032}" for number in range(2_500)]
     await refused("INVALID_ARGUMENT", "2500 of", one.on("Acknowledge", ack_ids=ids))
-    ids = ids[: leases.NAMED_FAILURES_MAX]
+    ids = ids[: leases.REPORTED_FAILED_ACK_IDS_MAX]
     error = await refused("INVALID_ARGUMENT", "expired", one.on("Acknowledge", ack_ids=ids))
     status = Status.FromString(error.trailing_metadata()["grpc-status-details-bin"])
     assert sorted(ErrorInfo.FromString(status.details[0].value).metadata) == ids

@@ -44,7 +44,7 @@ async def holds(condition):
 async def strike(cluster, fault, nodes, seconds):
     """Inject a fault, and end it after a while."""
     for node in cluster.addresses:
-        assert cluster.exit_code(node) is None, f"node {node} {cluster.how_it_ended(node)}"
+        assert cluster.exit_code(node) is None, f"node {node} {cluster.describe_node_exit(node)}"
     if fault == "freeze":
         cluster.signal(nodes[0], signal.SIGSTOP)
         await asyncio.sleep(seconds)

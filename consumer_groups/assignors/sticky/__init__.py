@@ -27,7 +27,9 @@ class StickyAssignor:
         topics = subscribers[0].topics
         if any(subscriber.topics != topics for subscriber in subscribers):
             return assign_heterogeneous(subscribers, partition_counts, previous)
-        counts = {topic_id: partition_counts[topic_id] for topic_id in topics}
+        subscribed_partition_counts = {topic_id: partition_counts[topic_id] for topic_id in topics}
         return assign_homogeneous(
-            [subscriber.member_id for subscriber in subscribers], counts, previous
+            [subscriber.member_id for subscriber in subscribers],
+            subscribed_partition_counts,
+            previous,
         )

@@ -30,17 +30,17 @@ from consumer_groups.types import MemberId, PartitionNumber, TopicId, TopicParti
 def assign_heterogeneous(
     subscribers: Sequence[Subscriber],
     partition_counts: Mapping[TopicId, int],
-    previous: Mapping[MemberId, Sequence[TopicPartition]],
+    previous_assignment: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
     """Assign partitions to members whose subscriptions differ, evenly and with few moves.
 
     The arguments are those of `Assignor.assign`.
     """
-    work = _AssignmentBuilder(subscribers, partition_counts)
-    work.keep_previous(previous)
-    work.assign_remaining()
-    work.balance()
-    return work.result()
+    builder = _AssignmentBuilder(subscribers, partition_counts)
+    builder.keep_previous(previous_assignment)
+    builder.assign_remaining()
+    builder.balance()
+    return builder.result()
 
 
 class _AssignmentBuilder:
@@ -55,27 +55,29 @@ class _AssignmentBuilder:
         self._member_ids = [subscriber.member_id for subscriber in subscribers]
         self._subscribed_topics = [dict.fromkeys(subscriber.topics) for subscriber in subscribers]
         self._subscribers_by_topic: dict[TopicId, list[int]] = {}
-        for member, subscriber in enumerate(subscribers):
+        for member_index, subscriber in enumerate(subscribers):
             for topic_id in subscriber.topics:
-                self._subscribers_by_topic.setdefault(topic_id, []).append(member)
+                self._subscribers_by_topic.setdefault(topic_id, []).append(member_index)
         self._partition_counts = partition_counts
         self._partitions_by_member: list[dict[TopicId, list[int]]] = [{} for _ in subscribers]
         """The partition numbers of each member by topic, with the most recently assigned last."""
         self._load_by_member = [0] * len(subscribers)
         self._kept_partitions: dict[TopicPartition, None] = {}
 
-    def keep_previous(self, previous: Mapping[MemberId, Sequence[TopicPartition]]) -> None:
+    def keep_previous(
+        self, previous_assignment: Mapping[MemberId, Sequence[TopicPartition]]
+    ) -> None:
         """Let each member keep its previous partitions that exist and are still subscribed."""
-        for member, member_id in enumerate(self._member_ids):
-            for partition in sorted(previous.get(member_id, ())):
-                topic_id, number = partition
+        for member_index, member_id in enumerate(self._member_ids):
+            for partition in sorted(previous_assignment.get(member_id, ())):
+                topic_id, partition_number = partition
                 if (
-                    topic_id in self._subscribed_topics[member]
-                    and number < self._partition_counts[topic_id]
+                    topic_id in self._subscribed_topics[member_index]
+                    and partition_number < self._partition_counts[topic_id]
                     and partition not in self._kept_partitions
                 ):
                     self._kept_partitions[partition] = None
-                    self._assign_partition(member, topic_id, number)
+                    self._assign_partition(member_index, topic_id, partition_number)
 
     def assign_remaining(self) -> None:
         """Give each unassigned partition to the least loaded subscriber.
@@ -87,15 +89,18 @@ class _AssignmentBuilder:
             key=lambda topic: (len(self._subscribers_by_topic[topic]), topic),
         ):
             load_heap = [
-                (self._load_by_member[member], member)
-                for member in self._subscribers_by_topic[topic_id]
+                (self._load_by_member[member_index], member_index)
+                for member_index in self._subscribers_by_topic[topic_id]
             ]
             heapq.heapify(load_heap)
-            for number in range(self._partition_counts[topic_id]):
-                if TopicPartition(topic_id, PartitionNumber(number)) in self._kept_partitions:
+            for partition_number in range(self._partition_counts[topic_id]):
+                if (
+                    TopicPartition(topic_id, PartitionNumber(partition_number))
+                    in self._kept_partitions
+                ):
                     continue
                 load, member = load_heap[0]
-                self._assign_partition(member, topic_id, number)
+                self._assign_partition(member, topic_id, partition_number)
                 heapq.heapreplace(load_heap, (load + 1, member))
 
     def balance(self) -> None:
@@ -106,7 +111,7 @@ class _AssignmentBuilder:
             settled_members: dict[int, None] = {}
             heaviest_first = sorted(
                 range(len(self._load_by_member)),
-                key=lambda member: (-self._load_by_member[member], member),
+                key=lambda member_index: (-self._load_by_member[member_index], member_index),
             )
             for member in heaviest_first:
                 while member not in settled_members and self._shed_one_partition(
@@ -118,57 +123,61 @@ class _AssignmentBuilder:
         """Return the partitions of each member."""
         return {
             member_id: tuple(
-                TopicPartition(topic_id, PartitionNumber(number))
-                for topic_id in sorted(self._partitions_by_member[member])
-                for number in sorted(self._partitions_by_member[member][topic_id])
+                TopicPartition(topic_id, PartitionNumber(partition_number))
+                for topic_id in sorted(self._partitions_by_member[member_index])
+                for partition_number in sorted(self._partitions_by_member[member_index][topic_id])
             )
-            for member, member_id in enumerate(self._member_ids)
+            for member_index, member_id in enumerate(self._member_ids)
         }
 
-    def _assign_partition(self, member: int, topic_id: TopicId, number: int) -> None:
-        self._partitions_by_member[member].setdefault(topic_id, []).append(number)
-        self._load_by_member[member] += 1
+    def _assign_partition(
+        self, member_index: int, topic_id: TopicId, partition_number: int
+    ) -> None:
+        self._partitions_by_member[member_index].setdefault(topic_id, []).append(partition_number)
+        self._load_by_member[member_index] += 1
 
-    def _shed_one_partition(self, start: int, settled_members: dict[int, None]) -> bool:
-        """Relieve the member `start` of one partition, in favour of a member with at least two fewer.
+    def _shed_one_partition(self, donor_index: int, settled_members: dict[int, None]) -> bool:
+        """Relieve the member `donor_index` of one partition, in favour of a member with at least two fewer.
 
         Each member on the shortest path between the two takes one partition and passes on another. If
-        there is no such path, return False. The visited members that have no more partitions than `start`
+        there is no such path, return False. The visited members that have no more partitions than `donor_index`
         cannot have such a path either, so they are added to `settled_members`.
         """
-        max_target_load = self._load_by_member[start] - 2
+        max_target_load = self._load_by_member[donor_index] - 2
         predecessors: dict[int, tuple[int, TopicId]] = {}
         visited_topics: dict[TopicId, None] = {}
-        visited_members: dict[int, None] = {start: None}
-        queue = deque([start])
-        while queue:
-            member = queue.popleft()
-            for topic_id, numbers in self._partitions_by_member[member].items():
-                if topic_id in visited_topics or not numbers:
+        visited_members: dict[int, None] = {donor_index: None}
+        members_to_visit = deque([donor_index])
+        while members_to_visit:
+            member_index = members_to_visit.popleft()
+            for topic_id, partition_numbers in self._partitions_by_member[member_index].items():
+                if topic_id in visited_topics or not partition_numbers:
                     continue
                 visited_topics[topic_id] = None
-                for subscriber in self._subscribers_by_topic[topic_id]:
-                    if subscriber in visited_members:
+                for subscriber_index in self._subscribers_by_topic[topic_id]:
+                    if subscriber_index in visited_members:
                         continue
-                    visited_members[subscriber] = None
-                    predecessors[subscriber] = (member, topic_id)
-                    if self._load_by_member[subscriber] <= max_target_load:
-                        self._pass_partitions_along_path(start, subscriber, predecessors)
+                    visited_members[subscriber_index] = None
+                    predecessors[subscriber_index] = (member_index, topic_id)
+                    if self._load_by_member[subscriber_index] <= max_target_load:
+                        self._pass_partitions_along_path(
+                            donor_index, subscriber_index, predecessors
+                        )
                         return True
-                    queue.append(subscriber)
-        for member in visited_members:
-            if self._load_by_member[member] <= self._load_by_member[start]:
-                settled_members[member] = None
+                    members_to_visit.append(subscriber_index)
+        for member_index in visited_members:
+            if self._load_by_member[member_index] <= self._load_by_member[donor_index]:
+                settled_members[member_index] = None
         return False
 
     def _pass_partitions_along_path(
-        self, start: int, end: int, came_by: dict[int, tuple[int, TopicId]]
+        self, donor_index: int, recipient_index: int, predecessors: dict[int, tuple[int, TopicId]]
     ) -> None:
-        self._load_by_member[start] -= 1
-        self._load_by_member[end] += 1
-        receiver = end
-        while receiver != start:
-            giver, topic_id = came_by[receiver]
-            number = self._partitions_by_member[giver][topic_id].pop()
-            self._partitions_by_member[receiver].setdefault(topic_id, []).append(number)
+        self._load_by_member[donor_index] -= 1
+        self._load_by_member[recipient_index] += 1
+        receiver = recipient_index
+        while receiver != donor_index:
+            giver, topic_id = predecessors[receiver]
+            partition_number = self._partitions_by_member[giver][topic_id].pop()
+            self._partitions_by_member[receiver].setdefault(topic_id, []).append(partition_number)
             receiver = giver

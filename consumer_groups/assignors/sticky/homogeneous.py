@@ -27,46 +27,46 @@ from consumer_groups.types import MemberId, PartitionNumber, TopicId, TopicParti
 def assign_homogeneous(
     members: Sequence[MemberId],
     partition_counts: Mapping[TopicId, int],
-    previous: Mapping[MemberId, Sequence[TopicPartition]],
+    previous_assignment: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> Assignment:
     """Assign partitions to members that all subscribe to the same topics, evenly and with few moves.
 
     `partition_counts` has the number of partitions of each topic.
     """
     partitions_by_member, assigned_partitions = _valid_previous_partitions(
-        members, partition_counts, previous
+        members, partition_counts, previous_assignment
     )
-    quota, remainder = divmod(sum(partition_counts.values()), len(members))
+    base_quota, remainder = divmod(sum(partition_counts.values()), len(members))
     largest_members_first = sorted(
         members, key=lambda member_id: -len(partitions_by_member[member_id])
     )
     shortfalls: list[tuple[int, MemberId]] = []
     for rank, member_id in enumerate(largest_members_first):
-        member_quota = quota + (rank < remainder)
-        surplus = len(partitions_by_member[member_id]) - member_quota
-        if surplus > 0:
+        member_quota = base_quota + (rank < remainder)
+        surplus_count = len(partitions_by_member[member_id]) - member_quota
+        if surplus_count > 0:
             assigned_partitions.difference_update(
-                _release_surplus_partitions(partitions_by_member[member_id], surplus)
+                _release_surplus_partitions(partitions_by_member[member_id], surplus_count)
             )
-        elif surplus < 0:
-            shortfalls.append((surplus, member_id))
+        elif surplus_count < 0:
+            shortfalls.append((surplus_count, member_id))
     gaining_members = dict.fromkeys(member_id for _, member_id in shortfalls)
     _distribute_unassigned_partitions(
         partitions_by_member, shortfalls, partition_counts, assigned_partitions
     )
-    result: Assignment = {}
+    assignment: Assignment = {}
     for member_id in members:
         member_partitions = partitions_by_member[member_id]
         if member_id in gaining_members:
             member_partitions.sort()
-        result[member_id] = tuple(member_partitions)
-    return result
+        assignment[member_id] = tuple(member_partitions)
+    return assignment
 
 
 def _valid_previous_partitions(
     members: Sequence[MemberId],
     partition_counts: Mapping[TopicId, int],
-    previous: Mapping[MemberId, Sequence[TopicPartition]],
+    previous_assignment: Mapping[MemberId, Sequence[TopicPartition]],
 ) -> tuple[dict[MemberId, list[TopicPartition]], set[TopicPartition]]:
     """Return each member's previous partitions that still exist, sorted, and the set of them all.
 
@@ -75,7 +75,7 @@ def _valid_previous_partitions(
     partitions_by_member: dict[MemberId, list[TopicPartition]] = {}
     assigned_partitions: set[TopicPartition] = set()
     for member_id in members:
-        previous_partitions = sorted(previous.get(member_id, ()))
+        previous_partitions = sorted(previous_assignment.get(member_id, ()))
         member_partitions = [
             partition
             for partition in previous_partitions
@@ -91,9 +91,9 @@ def _valid_previous_partitions(
 
 
 def _release_surplus_partitions(
-    member_partitions: list[TopicPartition], surplus: int
+    member_partitions: list[TopicPartition], surplus_count: int
 ) -> list[TopicPartition]:
-    """Remove `surplus` partitions from a member's list `member_partitions`, and return them.
+    """Remove `surplus_count` partitions from a member's list `member_partitions`, and return them.
 
     Each is taken from the topic of which the member has the most partitions left.
     """
@@ -105,7 +105,7 @@ def _release_surplus_partitions(
     ]
     heapq.heapify(topic_size_heap)
     released_partitions: list[TopicPartition] = []
-    for _ in range(surplus):
+    for _ in range(surplus_count):
         negative_size, topic_id = topic_size_heap[0]
         released_partitions.append(partitions_by_topic[topic_id].pop())
         heapq.heapreplace(topic_size_heap, (negative_size + 1, topic_id))
@@ -123,19 +123,25 @@ def _distribute_unassigned_partitions(
     partition_counts: Mapping[TopicId, int],
     assigned_partitions: set[TopicPartition],
 ) -> None:
-    """Deal the unassigned partitions round-robin to members below their quota, emptiest first."""
+    """Give the unassigned partitions in turn to the members that are below their quota.
+
+    The members that lack the most partitions come first. `shortfalls` has a pair for each member: the
+    negated number of partitions that it lacks, and its id.
+    """
     shortfalls.sort(key=lambda entry: entry[0])
-    turns = deque((member_id, -negative_shortfall) for negative_shortfall, member_id in shortfalls)
+    members_below_quota = deque(
+        (member_id, -negative_shortfall) for negative_shortfall, member_id in shortfalls
+    )
     assigned_counts = Counter(map(itemgetter(0), assigned_partitions))
     for topic_id in sorted(partition_counts):
         if assigned_counts[topic_id] == partition_counts[topic_id]:
             continue
-        for number in range(partition_counts[topic_id]):
-            if (topic_id, number) in assigned_partitions:
+        for partition_number in range(partition_counts[topic_id]):
+            if (topic_id, partition_number) in assigned_partitions:
                 continue
-            member_id, missing_count = turns.popleft()
+            member_id, missing_count = members_below_quota.popleft()
             partitions_by_member[member_id].append(
-                TopicPartition(topic_id, PartitionNumber(number))
+                TopicPartition(topic_id, PartitionNumber(partition_number))
             )
             if missing_count > 1:
-                turns.append((member_id, missing_count - 1))
+                members_below_quota.append((member_id, missing_count - 1))

@@ -17,7 +17,7 @@ from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
 from streamlog.client import Client
 from streamlog.client.queues.queue import AsyncMessage
-from streamlog.queues.core.state import EARLY_LEASE
+from streamlog.queues.core.state import PRECOMMIT_LEASE_NUMBER
 
 MESSAGES_PER_RECORD: Final = 4
 """The ratio of messages to `records_per_producer`, so that shrinking also reduces messages."""
@@ -121,7 +121,7 @@ class QueueClients:
         return process, QueueLoad(client, note, rng, trouble, drift, self._disturb)
 
     def _disturb(self, message: AsyncMessage) -> bool:
-        is_early = message.receipt.endswith(EARLY_LEASE.to_bytes(8))
+        is_early = message.receipt.endswith(PRECOMMIT_LEASE_NUMBER.to_bytes(8))
         may_strike = is_early and self._options.faults and not self._is_calm
         if not may_strike or self._rng.random() >= DEPOSE_AT_EARLY_LEASE:
             return False

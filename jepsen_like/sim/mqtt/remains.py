@@ -62,7 +62,7 @@ def _at_hub(state: HubState, members: list[int]) -> Iterator[str]:
         "audiences": [
             n for n, each in audiences if n not in members or each.sessions or each.committed_count
         ],
-        "sessions": state.session_shares.used or len(state.by_vhost),
+        "sessions": state.session_limit.used or len(state.by_vhost),
         "subscriptions": state.subscriptions.shares.used or len(state.subscriptions.by_route),
         "guests or watches": len(state.guests)
         or len(state.subscriptions.retained_watches.by_route),

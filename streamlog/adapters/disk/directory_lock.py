@@ -55,25 +55,25 @@ class DirectoryLock:
             BlockingIOError: Another process has locked a new lock file first.
             FileNotFoundError: The directory was removed or replaced.
         """
-        directory, file = self._descriptors
-        if not os.path.samestat(self._root.stat(), os.fstat(directory)):
+        directory_descriptor, lock_file_descriptor = self._descriptors
+        if not os.path.samestat(self._root.stat(), os.fstat(directory_descriptor)):
             raise FileNotFoundError(errno.ENOENT, "the directory was replaced", str(self._root))
         with suppress(FileNotFoundError):
-            if os.path.samestat((self._root / LOCK_FILE).stat(), os.fstat(file)):
+            if os.path.samestat((self._root / LOCK_FILE).stat(), os.fstat(lock_file_descriptor)):
                 return
         try:
             self._acquire_lock_file()
         except BlockingIOError:
             os.close(self._descriptors.pop())
             raise _in_use_error(self._root) from None
-        self._descriptors.remove(file)
-        os.close(file)
+        self._descriptors.remove(lock_file_descriptor)
+        os.close(lock_file_descriptor)
 
     def _acquire_lock_file(self) -> None:
-        file = self._open_descriptor(self._root / LOCK_FILE, os.O_RDWR | os.O_CREAT)
-        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        os.ftruncate(file, 0)
-        os.pwrite(file, f"{os.getpid()}\n".encode(), 0)
+        lock_file_descriptor = self._open_descriptor(self._root / LOCK_FILE, os.O_RDWR | os.O_CREAT)
+        fcntl.flock(lock_file_descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        os.ftruncate(lock_file_descriptor, 0)
+        os.pwrite(lock_file_descriptor, f"{os.getpid()}\n".encode(), 0)
 
     def _open_descriptor(self, path: Path, flags: int) -> int:
         descriptor = os.open(path, flags | os.O_CLOEXEC, 0o640)

@@ -24,8 +24,8 @@ from streamlog.adapters.process import OUT_OF_DESCRIPTORS_ERRNOS
 
 JOIN_TIMEOUT_SECONDS = 5.0
 LOCK_CHECK_INTERVAL_SECONDS = 2.0
-DESCRIPTOR_PAUSE_SECONDS = 0.1
-"""The pause before an operation that found no free descriptor is retried."""
+NO_DESCRIPTOR_RETRY_SECONDS = 0.1
+"""The pause before a disk operation is retried after the process has run out of file descriptors."""
 
 Result = TypeVar("Result")
 
@@ -54,7 +54,7 @@ class RealDisk:
         self._lock: DirectoryLock | None = None
         self._space_reclaimer = SpaceReclaimer()
         self.descriptor_wait_count = 0
-        """How many times an operation has found no free descriptor."""
+        """How many times a disk operation had to wait because the process had run out of file descriptors."""
 
     async def open(
         self, path: str, *, create: bool = False, writable: bool = True, journal: bool = False
@@ -62,10 +62,10 @@ class RealDisk:
         flags = os.O_RDWR if writable else os.O_RDONLY
         if create:
             flags |= os.O_CREAT | os.O_EXCL
-        target = self._resolve_path(path)
+        full_path = self._resolve_path(path)
 
         async def attempt() -> int:
-            open_future = self._submit_housekeeping_job(lambda: os.open(target, flags, 0o640))
+            open_future = self._submit_housekeeping_job(lambda: os.open(full_path, flags, 0o640))
             try:
                 return await asyncio.shield(open_future)
             except asyncio.CancelledError:
@@ -73,22 +73,24 @@ class RealDisk:
                 raise
 
         descriptor = await self._retry_until_descriptor_free(attempt)
-        return RealFile(path, descriptor, self._syscalls, self._ensure_threads(), journal=journal)
+        return RealFile(
+            path, descriptor, self._syscalls, self._get_or_start_io_threads(), journal=journal
+        )
 
     async def list_directory(self, path: str) -> Sequence[str]:
-        target = self._resolve_path(path)
+        full_path = self._resolve_path(path)
 
         def work() -> list[str]:
             try:
-                return sorted(entry.name for entry in target.iterdir())
+                return sorted(entry.name for entry in full_path.iterdir())
             except FileNotFoundError:
                 return []
 
         return await self._run_on_thread(work)
 
     async def make_directory(self, path: str) -> None:
-        target = self._resolve_path(path)
-        await self._run_on_thread(lambda: target.mkdir(parents=True, exist_ok=True))
+        full_path = self._resolve_path(path)
+        await self._run_on_thread(lambda: full_path.mkdir(parents=True, exist_ok=True))
 
     async def rename(self, source: str, target: str) -> None:
         source_path = self._resolve_path(source)
@@ -96,27 +98,27 @@ class RealDisk:
         await self._run_on_thread(lambda: source_path.replace(target_path))
 
     async def remove(self, path: str) -> None:
-        target = self._resolve_path(path)
-        await self._run_on_thread(lambda: self._space_reclaimer.remove(target))
+        full_path = self._resolve_path(path)
+        await self._run_on_thread(lambda: self._space_reclaimer.remove(full_path))
 
     async def remove_tree(self, path: str) -> None:
-        target = self._resolve_path(path)
+        full_path = self._resolve_path(path)
 
         def work() -> None:
-            self._space_reclaimer.remove_large_files(target)
+            self._space_reclaimer.remove_large_files(full_path)
             try:
-                shutil.rmtree(target)
+                shutil.rmtree(full_path)
             except FileNotFoundError:
-                if target.exists():
+                if full_path.exists():
                     raise
 
         await self._run_on_thread(work)
 
     async def sync_directory(self, path: str) -> None:
-        target = self._resolve_path(path)
+        full_path = self._resolve_path(path)
 
         def work() -> None:
-            descriptor = os.open(target, os.O_RDONLY | os.O_DIRECTORY)
+            descriptor = os.open(full_path, os.O_RDONLY | os.O_DIRECTORY)
             try:
                 self._syscalls.sync_directory(descriptor)
             finally:
@@ -126,8 +128,10 @@ class RealDisk:
 
     async def free_bytes(self) -> int:
         def work() -> int:
-            space = os.statvfs(self._root)
-            return max(0, space.f_bavail * space.f_frsize - self._reserve_bytes)
+            file_system_stats = os.statvfs(self._root)
+            return max(
+                0, file_system_stats.f_bavail * file_system_stats.f_frsize - self._reserve_bytes
+            )
 
         return await self._run_on_thread(work)
 
@@ -150,8 +154,8 @@ class RealDisk:
         threads = self._threads
         self._threads = None
         if threads is not None:
-            for group in threads.all_pools():
-                group.stop()
+            for thread_pool in threads.all_pools():
+                thread_pool.stop()
 
             def join() -> None:
                 for group in threads.all_pools():
@@ -173,14 +177,14 @@ class RealDisk:
             raise OSError(errno.EINVAL, "the path leaves the data directory", path)
         return self._root / path
 
-    def _ensure_threads(self) -> DiskThreads:
+    def _get_or_start_io_threads(self) -> DiskThreads:
         if self._threads is None:
             self._threads = DiskThreads.start(asyncio.get_running_loop())
         return self._threads
 
     def _submit_housekeeping_job(self, work: Callable[[], Result]) -> asyncio.Future[Result]:
         future: asyncio.Future[Result] = asyncio.get_running_loop().create_future()
-        self._ensure_threads().housekeeping.submit(DiskJob(work, future, _do_nothing))
+        self._get_or_start_io_threads().housekeeping.submit(DiskJob(work, future, _do_nothing))
         return future
 
     async def _run_on_thread(self, work: Callable[[], Result]) -> Result:
@@ -200,7 +204,7 @@ class RealDisk:
                 if error.errno not in OUT_OF_DESCRIPTORS_ERRNOS:
                     raise
             self.descriptor_wait_count += 1
-            await asyncio.sleep(DESCRIPTOR_PAUSE_SECONDS)
+            await asyncio.sleep(NO_DESCRIPTOR_RETRY_SECONDS)
 
 
 def _do_nothing() -> None:

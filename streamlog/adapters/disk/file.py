@@ -148,9 +148,11 @@ class RealFile:
         await asyncio.shield(self._close_future)
 
     async def _run_mutation(
-        self, start: int, end: int, threads: IoThreadPool, work: Callable[[], None]
+        self, start: int, end: int, thread_pool: IoThreadPool, work: Callable[[], None]
     ) -> None:
-        await self._schedule_operation(_Operation(start, end, mutates=True, threads=threads), work)
+        await self._schedule_operation(
+            _Operation(start, end, mutates=True, threads=thread_pool), work
+        )
 
     def _schedule_operation(
         self, operation: _Operation, work: Callable[[], object]
@@ -162,10 +164,10 @@ class RealFile:
         def finished() -> None:
             self._pending_operations.remove(operation)
             operation.job = None  # Break the cycle that would keep the buffers alive.
-            for follower in operation.waiting_operations:
-                follower.blocker_count -= 1
-                if follower.blocker_count == 0 and follower.job is not None:
-                    follower.threads.submit(follower.job)
+            for waiting_operation in operation.waiting_operations:
+                waiting_operation.blocker_count -= 1
+                if waiting_operation.blocker_count == 0 and waiting_operation.job is not None:
+                    waiting_operation.threads.submit(waiting_operation.job)
 
         operation.job = DiskJob(work, future, finished, is_skippable=not operation.mutates)
         for earlier_operation in self._pending_operations:

@@ -55,20 +55,20 @@ class CompletionQueue:
     """Passes finished disk jobs from the I/O threads to the event loop.
 
     Invariant: if `_finished_jobs` is not empty, `_deliver_results` is running or scheduled. A thread appends its
-    job before it reads `_is_drain_scheduled`, and `_deliver_results` clears that flag before it takes jobs. So
+    job before it reads `_is_result_delivery_scheduled`, and `_deliver_results` clears that flag before it takes jobs. So
     each job is either taken by a running `_deliver_results`, or schedules the next one.
     """
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._finished_jobs: deque[DiskJob] = deque()
-        self._is_drain_scheduled = False
+        self._is_result_delivery_scheduled = False
 
     def post(self, job: DiskJob) -> None:
         """Hand a finished job to the loop. Any thread may call this."""
         self._finished_jobs.append(job)
-        if not self._is_drain_scheduled:
-            self._is_drain_scheduled = True
+        if not self._is_result_delivery_scheduled:
+            self._is_result_delivery_scheduled = True
             try:
                 self._loop.call_soon_threadsafe(self._deliver_results)
             except RuntimeError:
@@ -76,7 +76,7 @@ class CompletionQueue:
                 self._finished_jobs.clear()
 
     def _deliver_results(self) -> None:
-        self._is_drain_scheduled = False
+        self._is_result_delivery_scheduled = False
         while self._finished_jobs:
             job = self._finished_jobs.popleft()
             if not job.future.done():

@@ -41,19 +41,22 @@ class SpaceReclaimer:
     def __init__(self) -> None:
         self._lock = threading.Lock()
         self._files_to_truncate: deque[tuple[int, int]] = deque()
-        """The descriptor and the size of each deleted file. The thread works on the first."""
+        """The descriptor and size in bytes of each deleted file whose space is not yet freed, oldest first.
+
+        The background thread is truncating the first one.
+        """
         self._thread: threading.Thread | None = None
         self._closing = threading.Event()
 
     def remove(self, path: Path) -> None:
         """Delete a file. Raises OSError as `unlink` does."""
         descriptor = _open_if_large(path)
-        is_kept = False
+        is_queued_for_truncation = False
         try:
             path.unlink()
-            is_kept = descriptor is not None and self._try_enqueue(descriptor)
+            is_queued_for_truncation = descriptor is not None and self._try_enqueue(descriptor)
         finally:
-            if descriptor is not None and not is_kept:
+            if descriptor is not None and not is_queued_for_truncation:
                 os.close(descriptor)
 
     def remove_large_files(self, directory: Path) -> None:
@@ -78,17 +81,23 @@ class SpaceReclaimer:
         It is not queued if it is still in use, if the queue is full, or if disk space is short.
         """
         try:
-            status, disk = os.fstat(descriptor), os.fstatvfs(descriptor)
+            file_stats, file_system_stats = os.fstat(descriptor), os.fstatvfs(descriptor)
         except OSError:
             return False
-        if status.st_nlink or not _is_only_descriptor(descriptor):
+        if file_stats.st_nlink or not _is_only_descriptor(descriptor):
             return False
-        room_bytes = min(WAITING_BYTES_MAX, disk.f_bavail * disk.f_frsize // FREE_SPACE_FACTOR)
+        waiting_bytes_max = min(
+            WAITING_BYTES_MAX,
+            file_system_stats.f_bavail * file_system_stats.f_frsize // FREE_SPACE_FACTOR,
+        )
         with self._lock:
-            waiting_bytes = sum(size for _, size in self._files_to_truncate) + status.st_size
-            if len(self._files_to_truncate) >= WAITING_FILES_MAX or waiting_bytes > room_bytes:
+            waiting_bytes = sum(size for _, size in self._files_to_truncate) + file_stats.st_size
+            if (
+                len(self._files_to_truncate) >= WAITING_FILES_MAX
+                or waiting_bytes > waiting_bytes_max
+            ):
                 return False
-            self._files_to_truncate.append((descriptor, status.st_size))
+            self._files_to_truncate.append((descriptor, file_stats.st_size))
             if len(self._files_to_truncate) == 1:
                 self._thread = threading.Thread(
                     target=self._truncate_queued_files, name="reclaimer", daemon=True
@@ -99,13 +108,13 @@ class SpaceReclaimer:
     def _truncate_queued_files(self) -> None:
         """Truncate the queued deleted files step by step, oldest first, until the queue is empty."""
         while True:
-            descriptor, size = self._files_to_truncate[0]
+            descriptor, remaining_bytes = self._files_to_truncate[0]
             # The name is gone, so an error here loses nothing. Closing frees whatever is left.
             with contextlib.suppress(OSError):
-                while (size := size - TRUNCATE_STEP_BYTES) > 0 and not self._closing.wait(
-                    PAUSE_SECONDS
-                ):
-                    os.ftruncate(descriptor, size)
+                while (
+                    remaining_bytes := remaining_bytes - TRUNCATE_STEP_BYTES
+                ) > 0 and not self._closing.wait(PAUSE_SECONDS):
+                    os.ftruncate(descriptor, remaining_bytes)
             with contextlib.suppress(OSError):
                 os.close(descriptor)
             with self._lock:
@@ -120,8 +129,8 @@ def _open_if_large(path: Path) -> int | None:
     Return None for any other file, or on an error.
     """
     try:
-        status = path.lstat()
-        if stat.S_ISREG(status.st_mode) and status.st_size > TRUNCATE_STEP_BYTES:
+        file_stats = path.lstat()
+        if stat.S_ISREG(file_stats.st_mode) and file_stats.st_size > TRUNCATE_STEP_BYTES:
             return os.open(path, os.O_WRONLY | os.O_NOFOLLOW)
     except OSError:
         pass

@@ -129,9 +129,11 @@ def _unwritten_buffers(
 
 def _write_zeros(descriptor: int, size: int) -> None:
     """Extend the file with zeros to `size` bytes."""
-    end = os.fstat(descriptor).st_size
-    while end < size:
-        end += os.pwrite(descriptor, bytes(min(SCRATCH_BYTES, size - end)), end)
+    current_size_bytes = os.fstat(descriptor).st_size
+    while current_size_bytes < size:
+        current_size_bytes += os.pwrite(
+            descriptor, bytes(min(SCRATCH_BYTES, size - current_size_bytes)), current_size_bytes
+        )
 
 
 class PortableSyscalls:
@@ -148,11 +150,11 @@ class PortableSyscalls:
         _write_zeros(descriptor, size)
 
     def sync_data(self, descriptor: int) -> None:
-        full_sync: int | None = getattr(fcntl, "F_FULLFSYNC", None)
-        if full_sync is None:
+        full_fsync_command: int | None = getattr(fcntl, "F_FULLFSYNC", None)
+        if full_fsync_command is None:
             os.fsync(descriptor)
         else:
-            fcntl.fcntl(descriptor, full_sync)
+            fcntl.fcntl(descriptor, full_fsync_command)
 
     def sync_directory(self, descriptor: int) -> None:
         self.sync_data(descriptor)

@@ -72,7 +72,10 @@ class AcceptedSocket:
     peer: PeerAddress
     first_seen_at_s: float = field(default_factory=time.monotonic)
     released_bytes: int = 0
-    """How many of the received bytes are known to be no longer in memory."""
+    """The number of bytes that the connection had received when it was last seen without an open call.
+
+    gRPC no longer buffers these bytes, so they do not count against the limit on memory.
+    """
 
     def received_bytes(self) -> int:
         """Return the number of bytes received on the connection, or 0 if it is closed."""

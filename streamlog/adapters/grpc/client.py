@@ -12,20 +12,20 @@ from streamlog.client.connections import grpc_transport
 
 
 async def call_once(
-    address: str, method: str, request: bytes, timeout_ms: float, ca: bytes | None = None
+    address: str, method: str, request: bytes, timeout_ms: float, ca_pem: bytes | None = None
 ) -> bytes:
     """Make a unary call on a new connection, and return the response. Raises CallFailed.
 
-    `ca` holds the trusted CAs in PEM. If it is empty, the public CAs are trusted. If it is None,
+    `ca_pem` holds the trusted CAs in PEM. If it is empty, the public CAs are trusted. If it is None,
     the call uses clear text.
     """
     options = grpc_transport.CHANNEL_OPTIONS
     channel: Any
-    if ca is None:
+    if ca_pem is None:
         channel = grpc.aio.insecure_channel(address, options)
     else:
         channel = grpc.aio.secure_channel(
-            address, grpc.ssl_channel_credentials(ca or None), options
+            address, grpc.ssl_channel_credentials(ca_pem or None), options
         )
     try:
         return bytes(await channel.unary_unary(method)(request, timeout=timeout_ms / 1_000))

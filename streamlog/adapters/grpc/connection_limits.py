@@ -5,9 +5,9 @@ afterwards. If the listener needs no login, only the last limit applies.
 
 | limit | connections that are closed |
 |---|---|
-| Anonymous connections hold ANONYMOUS_BYTES_MAX together. | the largest ones of the address that holds most |
+| Anonymous ones use ANONYMOUS_BYTES_MAX in all. | the largest ones of the address that uses most |
 | An anonymous one had no successful call for ANONYMOUS_IDLE_S. | that one |
-| Anonymous ones are over half of the listener's maximum. | the oldest ones of the address that has most |
+| Anonymous ones exceed half the listener's maximum. | the oldest of the address that has most |
 | A user exceeds its share of the listener's maximum. | that user's newest ones |
 | An address exceeds open.connections.per.address. | its anonymous ones, then its newest ones |
 
@@ -15,12 +15,12 @@ The last three limits spare a new connection for the handshake timeout, so that 
 `PeerEndpoint` get through.
 
 grpcio cannot refuse a connection by address or limit a message's size by method, and it buffers a
-whole message before Python sees it. So a periodic sweep of the sockets enforces the limits, and
-they can be exceeded between sweeps. SWEEP_PAUSE_RANGE_S bounds the pause between sweeps. While
-anonymous callers are active, sweeps run as often as ACTIVE_SWEEP_TIME_SHARE allows, but at least
-ACTIVE_SWEEP_PAUSE_S_MIN apart. A sweep also runs as soon as the process has grown by
-SWEEP_AT_GROWTH_BYTES. Watching growth alone would not suffice, because freed memory is reused without
-the process growing.
+whole message before Python sees it. So the limits are enforced by a *sweep*, a periodic check of
+all sockets, and they can be exceeded between sweeps. SWEEP_PAUSE_RANGE_S bounds the pause between
+sweeps. While anonymous callers are active, sweeps run as often as ACTIVE_SWEEP_TIME_SHARE allows,
+but at least ACTIVE_SWEEP_PAUSE_S_MIN apart. A sweep also runs as soon as the process has grown by
+SWEEP_AT_GROWTH_BYTES. Watching growth alone would not suffice, because freed memory is reused
+without the process growing.
 
 Concurrent calls are divided among the users too (`streamlog.model.shares`). A call that exceeds its
 user's share is refused before its request is read.
@@ -56,9 +56,9 @@ from streamlog.model.shares import SharedLimit, limit_for_hard_maximum, limit_wi
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
 BYTES_PER_OPEN_CALL: Final = 16 << 10
-"""The memory that each open anonymous call is assumed to use.
+"""The memory that each open call without a login is assumed to use.
 
-This limits anonymous calls to about a tenth of CALLS_MAX.
+With ANONYMOUS_BYTES_MAX, this limits such calls to about a tenth of CALLS_MAX.
 """
 CALLS_WITH_LOGINS_MAX: Final = (
     limit_with_reserve(CALLS_MAX) + ANONYMOUS_BYTES_MAX // BYTES_PER_OPEN_CALL
@@ -66,9 +66,15 @@ CALLS_WITH_LOGINS_MAX: Final = (
 """The most concurrent calls at a listener with logins, for users and anonymous callers together."""
 ANONYMOUS_IDLE_S: Final = 60.0
 SWEEP_PAUSE_RANGE_S: Final = (1.0, 10.0)
-"""The shortest and longest pause between sweeps. Within that range, sweeps take 1% of the time."""
+"""The shortest and the longest pause between two checks of all connections against the limits.
+
+Within that range, the pause is chosen so that the checks take 1% of the time.
+"""
 ACTIVE_SWEEP_TIME_SHARE: Final = 0.05
-"""The fraction of the event loop's time that sweeps may take while anonymous callers are active."""
+"""The fraction of the event loop's time that checking all connections against the limits may take.
+
+It applies while callers without a login are active.
+"""
 ACTIVE_SWEEP_PAUSE_S_MIN: Final = 0.01
 SWEEP_AT_GROWTH_BYTES: Final = 8 << 20
 
@@ -122,22 +128,24 @@ class GrpcConnectionLimiter:
 
         `peer` is gRPC's name for the client's address.
         """
-        if (caller := self._login_states_by_peer.get(key := parse_grpc_peer(peer))) is None:
-            caller = self._login_states_by_peer[key] = ConnectionLoginState()
-        caller.last_call_at_s = time.monotonic()
-        return caller
+        if (
+            login_state := self._login_states_by_peer.get(peer_address := parse_grpc_peer(peer))
+        ) is None:
+            login_state = self._login_states_by_peer[peer_address] = ConnectionLoginState()
+        login_state.last_call_at_s = time.monotonic()
+        return login_state
 
     @contextmanager
-    def count_anonymous_call(self, caller: ConnectionLoginState) -> Iterator[None]:
-        """Count the call as one without a login while the block runs, for the limit on their memory."""
-        caller.anonymous_calls += 1
+    def count_anonymous_call(self, login_state: ConnectionLoginState) -> Iterator[None]:
+        """Count a call as unauthenticated while the block runs, to limit the memory that such calls use."""
+        login_state.anonymous_calls += 1
         self._open_anonymous_call_count += 1
         self._anonymous_call_started.set()
         try:
             yield
-            caller.last_success_at_s = time.monotonic()
+            login_state.last_success_at_s = time.monotonic()
         finally:
-            caller.anonymous_calls -= 1
+            login_state.anonymous_calls -= 1
             self._open_anonymous_call_count -= 1
 
     def count_user_call(self, user: str) -> AbstractContextManager[None]:
@@ -153,43 +161,47 @@ class GrpcConnectionLimiter:
             )
         return call_limit.holding(user)
 
-    async def enforce(self, sockets: AcceptedSocketFinder) -> None:
+    async def enforce(self, socket_finder: AcceptedSocketFinder) -> None:
         """Periodically close the connections that exceed a limit, until cancelled.
 
         Return immediately if no limit applies.
         """
-        least_s, longest_s = SWEEP_PAUSE_RANGE_S
+        shortest_pause_s, longest_pause_s = SWEEP_PAUSE_RANGE_S
         while self._requires_login or self._connections_per_address_max:
             began_s = time.monotonic()
-            used_s = time.thread_time()
+            start_cpu_time_s = time.thread_time()
             try:
-                await self._close_excess_connections(await sockets.find_connections(), began_s)
-                cost_s = time.thread_time() - used_s
+                await self._close_excess_connections(
+                    await socket_finder.find_connections(), began_s
+                )
+                sweep_cpu_time_s = time.thread_time() - start_cpu_time_s
                 with suppress(TimeoutError):
-                    async with asyncio.timeout(min(longest_s, max(least_s, 100 * cost_s))):
+                    async with asyncio.timeout(
+                        min(longest_pause_s, max(shortest_pause_s, 100 * sweep_cpu_time_s))
+                    ):
                         await self._wait_for_urgent_sweep(
-                            began_s + cost_s / ACTIVE_SWEEP_TIME_SHARE
+                            began_s + sweep_cpu_time_s / ACTIVE_SWEEP_TIME_SHARE
                         )
             except OSError as error:
                 if self._log_limit.allows("", reason := str(error)):
                     _LOG.error("connection_limits_failed", extra={"reason": reason})
-                await asyncio.sleep(least_s)
+                await asyncio.sleep(shortest_pause_s)
 
-    async def _wait_for_urgent_sweep(self, affordable_s: float) -> None:
+    async def _wait_for_urgent_sweep(self, next_sweep_at_s: float) -> None:
         """Wait until calls without a login make it necessary to check the connections early.
 
-        While there are such calls, the wait ends at the monotonic time `affordable_s`, or sooner if the
+        While there are such calls, the wait ends at the monotonic time `next_sweep_at_s`, or sooner if the
         process's memory has grown by SWEEP_AT_GROWTH_BYTES.
         """
-        allowed_bytes = self._estimate_process_memory_bytes() + SWEEP_AT_GROWTH_BYTES
+        sweep_threshold_bytes = self._estimate_process_memory_bytes() + SWEEP_AT_GROWTH_BYTES
         while True:
             if not self._open_anonymous_call_count:
                 await self._anonymous_call_started.wait()
             self._anonymous_call_started.clear()
             await asyncio.sleep(ACTIVE_SWEEP_PAUSE_S_MIN)
             if (
-                time.monotonic() >= affordable_s
-                or self._estimate_process_memory_bytes() > allowed_bytes
+                time.monotonic() >= next_sweep_at_s
+                or self._estimate_process_memory_bytes() > sweep_threshold_bytes
             ):
                 return
 
@@ -205,19 +217,19 @@ class GrpcConnectionLimiter:
         peers = {connection.peer for connection in sockets}
         # Keep callers that arrived during the search, which may have missed their sockets.
         self._login_states_by_peer = {
-            peer: caller
-            for peer, caller in self._login_states_by_peer.items()
-            if peer in peers or caller.last_call_at_s >= began_s
+            peer: login_state
+            for peer, login_state in self._login_states_by_peer.items()
+            if peer in peers or login_state.last_call_at_s >= began_s
         }
         default_login_state = ConnectionLoginState(is_authenticated=not self._requires_login)
-        callers_by_connection = {
+        login_states_by_connection = {
             connection: self._login_states_by_peer.get(connection.peer, default_login_state)
             for connection in sockets
         }
 
         async def close(over: Iterable[AcceptedSocket], reason: str) -> None:
             async for connection in iterate_in_time_slices(list(over)):
-                del callers_by_connection[connection]
+                del login_states_by_connection[connection]
                 connection.shut_down()
                 if self._log_limit.allows(host := connection.peer[0], reason):
                     _LOG.warning(
@@ -226,21 +238,21 @@ class GrpcConnectionLimiter:
                     )
 
         oversized_connections = _choose_sockets_to_close(
-            await _estimate_anonymous_bytes(callers_by_connection), ANONYMOUS_BYTES_MAX
+            await _estimate_anonymous_bytes(login_states_by_connection), ANONYMOUS_BYTES_MAX
         )
         await close(oversized_connections, "too many bytes or calls before a login")
         await close(
-            _idle_anonymous_sockets(callers_by_connection, began_s - ANONYMOUS_IDLE_S),
+            _idle_anonymous_sockets(login_states_by_connection, began_s - ANONYMOUS_IDLE_S),
             "no login in time",
         )
-        callers_by_connection = {
-            connection: callers_by_connection[connection]
-            for connection in callers_by_connection
+        login_states_by_connection = {
+            connection: login_states_by_connection[connection]
+            for connection in login_states_by_connection
             if connection.first_seen_at_s <= began_s - self._grace_period_s
         }
         anonymous_weights = {
             connection: 1
-            for connection, caller in callers_by_connection.items()
+            for connection, caller in login_states_by_connection.items()
             if not caller.is_authenticated
         }
         await close(
@@ -248,20 +260,20 @@ class GrpcConnectionLimiter:
             "too many without a login",
         )
         connections_over_share = _sockets_over_user_share(
-            callers_by_connection, self._user_connections_limit
+            login_states_by_connection, self._user_connections_limit
         )
         await close(connections_over_share, "its user has used up its share of open.connections")
         if self._connections_per_address_max:
             await close(
                 _sockets_over_address_limit(
-                    callers_by_connection, self._connections_per_address_max
+                    login_states_by_connection, self._connections_per_address_max
                 ),
                 "over open.connections.per.address",
             )
 
 
 async def _estimate_anonymous_bytes(
-    callers: Mapping[AcceptedSocket, ConnectionLoginState],
+    login_states_by_connection: Mapping[AcceptedSocket, ConnectionLoginState],
 ) -> dict[AcceptedSocket, int]:
     """Estimate the memory that each connection without a login uses.
 
@@ -269,57 +281,61 @@ async def _estimate_anonymous_bytes(
     BYTES_PER_OPEN_CALL for each open call.
     """
     bytes_by_connection: dict[AcceptedSocket, int] = {}
-    async for connection, caller in iterate_in_time_slices(callers.items()):
-        if not caller.is_authenticated and (received_bytes := connection.received_bytes()):
+    async for connection, login_state in iterate_in_time_slices(login_states_by_connection.items()):
+        if not login_state.is_authenticated and (received_bytes := connection.received_bytes()):
             bytes_by_connection[connection] = (
                 received_bytes
                 - connection.released_bytes
-                + caller.anonymous_calls * BYTES_PER_OPEN_CALL
+                + login_state.anonymous_calls * BYTES_PER_OPEN_CALL
             )
-            if not caller.anonymous_calls:
+            if not login_state.anonymous_calls:
                 connection.released_bytes = received_bytes
     return bytes_by_connection
 
 
 def _idle_anonymous_sockets(
-    callers: Mapping[AcceptedSocket, ConnectionLoginState], since_s: float
+    login_states_by_connection: Mapping[AcceptedSocket, ConnectionLoginState], idle_cutoff_s: float
 ) -> Iterator[AcceptedSocket]:
-    for connection, caller in callers.items():
+    for connection, login_state in login_states_by_connection.items():
         if (
-            not caller.is_authenticated
-            and max(connection.first_seen_at_s, caller.last_success_at_s) < since_s
+            not login_state.is_authenticated
+            and max(connection.first_seen_at_s, login_state.last_success_at_s) < idle_cutoff_s
         ):
             yield connection
 
 
 def _sockets_over_address_limit(
-    callers: Mapping[AcceptedSocket, ConnectionLoginState], per_address: int
+    login_states_by_connection: Mapping[AcceptedSocket, ConnectionLoginState],
+    connections_per_address_max: int,
 ) -> Iterator[AcceptedSocket]:
-    """Yield the connections to close because their IP address has more than `per_address`.
+    """Yield the connections to close because their IP address has more than `connections_per_address_max`.
 
     Connections without a login are chosen before authenticated ones.
     """
     count_by_address: Counter[str] = Counter()
     for connection in sorted(
-        callers, key=lambda connection: not callers[connection].is_authenticated
+        login_states_by_connection,
+        key=lambda connection: not login_states_by_connection[connection].is_authenticated,
     ):
         count_by_address[connection.peer[0]] += 1
-        if count_by_address[connection.peer[0]] > per_address:
+        if count_by_address[connection.peer[0]] > connections_per_address_max:
             yield connection
 
 
 def _sockets_over_user_share(
-    callers: Mapping[AcceptedSocket, ConnectionLoginState], limit: int
+    login_states_by_connection: Mapping[AcceptedSocket, ConnectionLoginState], limit: int
 ) -> Iterator[AcceptedSocket]:
     """Yield the newest connections of each user who has more than its share of `limit` connections."""
-    if len(callers) <= limit:
+    if len(login_states_by_connection) <= limit:
         return
-    shares = SharedLimit(limit)
-    for connection in sorted(callers, key=lambda connection: connection.first_seen_at_s):
-        if not (user := callers[connection].user):
+    shared_connection_limit = SharedLimit(limit)
+    for connection in sorted(
+        login_states_by_connection, key=lambda connection: connection.first_seen_at_s
+    ):
+        if not (user := login_states_by_connection[connection].user):
             continue
-        if shares.may_take(user):
-            shares.take(user)
+        if shared_connection_limit.may_take(user):
+            shared_connection_limit.take(user)
         else:
             yield connection
 

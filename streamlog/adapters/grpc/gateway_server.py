@@ -45,38 +45,42 @@ CallAuthenticator = Callable[[_Context], Awaitable[str]]
 async def serving_grpc_gateway(
     handlers: Sequence[grpc.GenericRpcHandler],
     address: str,
-    tls: tuple[Path, Path] | None,
-    admit: CallAuthenticator,
+    cert_and_key_paths: tuple[Path, Path] | None,
+    authenticate: CallAuthenticator,
     connections_max: int,
 ) -> AsyncIterator[int]:
     """Run a gRPC server with a gateway's handlers while the block runs, and yield its port.
 
-    `tls` holds the paths of a certificate and its key, or is None for clear text.
+    `cert_and_key_paths` holds the paths of a certificate and its key, or is None for clear text.
 
     Raises:
         OSError: The address cannot be bound.
         CommandFailed: The certificate cannot be used.
     """
     hosts = await probe_bind_address(address, *split_address(address))
-    certificate = HttpsCertificate(*tls, for_grpc=True) if tls else None
+    certificate = (
+        HttpsCertificate(*cert_and_key_paths, for_grpc=True) if cert_and_key_paths else None
+    )
     options = dict(server_options(REQUEST_BYTES_MAX, connections_max, HANDSHAKE_TIMEOUT_MS))
     # Other brokers' clients may compress their requests, and the handlers bound their responses.
     del options["grpc.compression_enabled_algorithms_bitset"]
     del options["grpc.max_send_message_length"]
-    limits = GrpcConnectionLimiter(
+    connection_limiter = GrpcConnectionLimiter(
         "gateway",
-        logins=bool(tls),
+        logins=bool(cert_and_key_paths),
         connections_max=connections_max,
         per_address=0,
         spared_ms=HANDSHAKE_TIMEOUT_MS,
     )
     server = grpc.aio.server(
         handlers=[
-            _AuthenticatingHandler(handler, admit, limits) if tls else handler
+            _AuthenticatingHandler(handler, authenticate, connection_limiter)
+            if cert_and_key_paths
+            else handler
             for handler in handlers
         ],
         options=list(options.items()),
-        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if tls else CALLS_MAX,
+        maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if cert_and_key_paths else CALLS_MAX,
     )
     try:
         if certificate is None:
@@ -91,7 +95,10 @@ async def serving_grpc_gateway(
         if certificate is not None:
             for work, name in (
                 (certificate.reload_forever(), "reload of the certificate"),
-                (limits.enforce(AcceptedSocketFinder(hosts, port)), "watch of connections"),
+                (
+                    connection_limiter.enforce(AcceptedSocketFinder(hosts, port)),
+                    "watch of connections",
+                ),
             ):
                 stack.push_async_callback(cancel_and_wait, start_background(work, name))
         yield port
@@ -108,41 +115,41 @@ class _AuthenticatingHandler(grpc.GenericRpcHandler):
         self._limits = limits
 
     def service(self, handler_call_details: grpc.HandlerCallDetails) -> Any:
-        if (method := self._inner.service(handler_call_details)) is None:
+        if (method_handler := self._inner.service(handler_call_details)) is None:
             return None
-        call = partial(self._authenticate_and_run, method)
-        codecs = method.request_deserializer, method.response_serializer
-        if method.response_streaming:
-            return grpc.stream_stream_rpc_method_handler(call, *codecs)
-        return grpc.stream_unary_rpc_method_handler(call, *codecs)
+        authenticated_handler = partial(self._authenticate_and_run, method_handler)
+        codecs = method_handler.request_deserializer, method_handler.response_serializer
+        if method_handler.response_streaming:
+            return grpc.stream_stream_rpc_method_handler(authenticated_handler, *codecs)
+        return grpc.stream_unary_rpc_method_handler(authenticated_handler, *codecs)
 
     async def _authenticate_and_run(
-        self, method: Any, requests: object, context: _Context
+        self, method_handler: Any, requests: object, context: _Context
     ) -> object:
-        caller = self._limits.record_call_start(context.peer())
-        if caller.is_authenticated:
+        login_state = self._limits.record_call_start(context.peer())
+        if login_state.is_authenticated:
             user = await self._authenticate(context)
         else:
-            with self._limits.count_anonymous_call(caller):
+            with self._limits.count_anonymous_call(login_state):
                 user = await self._authenticate(context)
-            caller.is_authenticated = True
-            caller.user = user
+            login_state.is_authenticated = True
+            login_state.user = user
         try:
             call_slot = self._limits.count_user_call(user)
         except CallFailed as refusal:
             await context.abort(grpc.StatusCode.RESOURCE_EXHAUSTED, refusal.message)
         with call_slot:
-            return await _run_method(method, requests, context)
+            return await _run_method(method_handler, requests, context)
 
 
-async def _run_method(method: Any, requests: object, context: _Context) -> object:
+async def _run_method(method_handler: Any, requests: object, context: _Context) -> object:
     """Run a unary or streaming gRPC handler on a call that was accepted as a stream of requests."""
-    if method.request_streaming:
-        result = (method.stream_stream or method.stream_unary)(requests, context)
+    if method_handler.request_streaming:
+        result = (method_handler.stream_stream or method_handler.stream_unary)(requests, context)
     elif (request := await context.read()) is grpc.aio.EOF:
         await context.abort(grpc.StatusCode.INVALID_ARGUMENT, "The call ended without its request.")
     else:
-        result = (method.unary_unary or method.unary_stream)(request, context)
+        result = (method_handler.unary_unary or method_handler.unary_stream)(request, context)
     if not isasyncgen(result):
         return await result
     async with aclosing(result):

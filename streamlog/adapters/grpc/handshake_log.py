@@ -78,7 +78,10 @@ class SilentConnectionDetector:
         self._handshakes_by_period[-1][peer] = port
 
     def on_call(self, peer: str) -> None:
-        """Record that a peer has made a call. This does nothing until `collect_silent_connections` has run."""
+        """Record that a client has made a call, so that its connection is not reported as silent.
+
+        This does nothing until `collect_silent_connections` has run once.
+        """
         if self._callers_by_period:
             self._callers_by_period[-1].add(peer)
 
@@ -105,7 +108,10 @@ class SilentConnectionDetector:
 
 
 SILENT_CONNECTIONS: Final = SilentConnectionDetector()
-"""The process's only detector of silent connections. It is global because standard error is global."""
+"""The process's only detector of gRPC connections that finish a handshake but never make a call.
+
+It is global because it learns of handshakes from standard error, which is global.
+"""
 
 
 class NewConnectionNotifier:
@@ -151,16 +157,22 @@ def logging_handshake_failures() -> Iterator[None]:
         return
     os.environ[VERBOSITY_VARIABLE] = "INFO"
     os.environ["GRPC_TRACE"] = "handshaker"
-    source, sink = os.pipe()
-    os.set_blocking(sink, False)  # Losing a line is better than blocking a gRPC thread.
+    pipe_read_descriptor, pipe_write_descriptor = os.pipe()
+    os.set_blocking(
+        pipe_write_descriptor, False
+    )  # Losing a line is better than blocking a gRPC thread.
     # This stays open for crash reports, because output in the pipe is lost in a crash.
-    output = os.fdopen(os.dup(STDERR_DESCRIPTOR), "w", 1, errors="backslashreplace", closefd=False)
-    faulthandler.enable(output)
-    os.dup2(sink, STDERR_DESCRIPTOR)
-    os.close(sink)
-    reader = threading.Thread(target=_read_grpc_log, args=(source,), name="grpc-log", daemon=True)
+    original_stderr = os.fdopen(
+        os.dup(STDERR_DESCRIPTOR), "w", 1, errors="backslashreplace", closefd=False
+    )
+    faulthandler.enable(original_stderr)
+    os.dup2(pipe_write_descriptor, STDERR_DESCRIPTOR)
+    os.close(pipe_write_descriptor)
+    reader = threading.Thread(
+        target=_read_grpc_log, args=(pipe_read_descriptor,), name="grpc-log", daemon=True
+    )
     stop_event = threading.Event()
-    with redirect_stderr(output):
+    with redirect_stderr(original_stderr):
         reader.start()
         threading.Thread(
             target=_log_silent_connections, args=(stop_event,), name="grpc-calls", daemon=True
@@ -171,14 +183,14 @@ def logging_handshake_failures() -> Iterator[None]:
         finally:
             NEW_CONNECTIONS.is_active = False
             stop_event.set()
-            os.dup2(output.fileno(), STDERR_DESCRIPTOR)
+            os.dup2(original_stderr.fileno(), STDERR_DESCRIPTOR)
             reader.join(STOP_TIMEOUT_S)
 
 
-def _read_grpc_log(source: int) -> None:
+def _read_grpc_log(pipe_read_descriptor: int) -> None:
     log_limit = LogRateLimiter(time.monotonic)
     abandoned_log_limit = LogRateLimiter(time.monotonic)
-    with os.fdopen(source, errors="replace") as lines:
+    with os.fdopen(pipe_read_descriptor, errors="replace") as lines:
         for line in _strip_source_traces(iter(partial(lines.readline, LINE_CHARACTERS_MAX), "")):
             if not _GRPC_LOG_LINE.match(line):
                 if log_limit.allows("", ""):
@@ -205,19 +217,19 @@ def _strip_source_traces(lines: Iterable[str]) -> Iterator[str]:
     Such a trace splits a log line in two. The first half is yielded at once, because a trace may or may
     not follow. If a second half follows the trace, the rejoined line is yielded as well.
     """
-    start = ""
-    in_trace = False
+    line_before_trace = ""
+    is_in_trace = False
     for line in lines:
         if line.startswith(_TRACE_MARKER):
-            in_trace = True
-        elif not in_trace or _GRPC_LOG_LINE.match(line):
-            start = line
-            in_trace = False
+            is_in_trace = True
+        elif not is_in_trace or _GRPC_LOG_LINE.match(line):
+            line_before_trace = line
+            is_in_trace = False
             yield line
         elif not _SOURCE_LOCATION.match(line):
-            in_trace = False
+            is_in_trace = False
             if line.strip():
-                yield start.rstrip() + line
+                yield line_before_trace.rstrip() + line
 
 
 def _log_silent_connections(stop_event: threading.Event) -> None:

@@ -18,15 +18,17 @@ MESSAGE_SLACK_BYTES = 64 << 10
 """An allowance on top of the message limit, so that senders need not count every header byte."""
 STREAMS_PER_CONNECTION_MAX = 1_000
 CALLS_MAX = 10_000
-"""The most concurrent calls per server. Further calls fail with RESOURCE_EXHAUSTED. If callers must
-log in, the limit is divided among the users, and the server also has room for the reserve above it.
+"""The most concurrent calls per gRPC server. Further calls fail with RESOURCE_EXHAUSTED.
+
+If callers must log in, the limit is divided among the users. The server then accepts somewhat more
+calls in total: see CALLS_WITH_LOGINS_MAX.
 """
 CONNECTIONS_MAX = 1_000_000
 """The default limit on connections. Callers that know the descriptor limit pass a lower one."""
 HANDSHAKE_TIMEOUT_MS = 120_000
 """gRPC's own default timeout for the TLS handshake and the HTTP/2 preface."""
 METADATA_BYTES_MAX = 64 << 10
-"""The limit on a call's metadata, which has room for the longest token."""
+"""The most bytes of gRPC metadata (headers) in a call. The longest bearer token fits within it."""
 KEEPALIVE_INTERVAL_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
 PING_INTERVAL_MIN_MS = 5_000

@@ -51,8 +51,9 @@ from streamlog.model.settings.address import CLIENTS_LISTENER, GRPC, GRPC_MTLS
 
 DETAILS_KEY = "grpc-status-details-bin"
 STATUS_MESSAGE_BYTES_MAX = 2_000
-"""The size at which a status message is truncated. In trailers, each non-ASCII byte counts as
-three.
+"""The size at which the error message in a gRPC status is truncated.
+
+It is measured after percent-encoding, where each non-ASCII byte takes three bytes.
 """
 DETAILS_BYTES_MAX = 4_200
 """The size above which status details are omitted. Base64 adds a third, and with more than 8 KiB of
@@ -105,8 +106,9 @@ class _ServerStream:
     async def wait_for_headers(self) -> None:
         """Wait until the background task that sends the response's headers has finished, if there is one.
 
-        gRPC would otherwise send the headers with the first message. If that write were cancelled, gRPC
-        would send them again with the call's status, which fails. Nothing cancels the background task.
+        The headers have their own task, which nothing cancels, because gRPC would otherwise send them with
+        the first message. If that write were cancelled, gRPC would send them again with the call's status,
+        which fails.
         """
         if self._headers_task is not None and not self._headers_task.done():
             await asyncio.shield(self._headers_task)
@@ -152,13 +154,13 @@ async def listen(
     is_mutual_tls = protocol == GRPC_MTLS
     credentials = None if protocol == GRPC else server_credentials(tls, mutual=is_mutual_tls)
     host, port = split_address(address)
-    hosts = await probe_bind_address(address, host, port)
+    bound_ip_addresses = await probe_bind_address(address, host, port)
     requires_login = any(service.admit for service in services)
     server = grpc.aio.server(
         options=server_options(message_bytes_max, connections_max, handshake_timeout_ms),
         maximum_concurrent_rpcs=CALLS_WITH_LOGINS_MAX if requires_login else CALLS_MAX,
     )
-    limits = GrpcConnectionLimiter(
+    connection_limiter = GrpcConnectionLimiter(
         name,
         logins=requires_login,
         connections_max=connections_max,
@@ -167,7 +169,9 @@ async def listen(
     )
     server.add_generic_rpc_handlers(
         [
-            _build_service_handler(service, name, is_mutual_tls, limits if requires_login else None)
+            _build_service_handler(
+                service, name, is_mutual_tls, connection_limiter if requires_login else None
+            )
             for service in services
         ]
     )
@@ -180,12 +184,13 @@ async def listen(
         raise OSError(errno.EADDRINUSE, "the address cannot be bound", address) from error
     await server.start()
     stray_client_detector = StrayKafkaClientDetector(
-        name, AcceptedSocketFinder(hosts, bound_port), kafka_addresses
+        name, AcceptedSocketFinder(bound_ip_addresses, bound_port), kafka_addresses
     )
 
     async def watch_connections() -> None:
         await asyncio.gather(
-            limits.enforce(AcceptedSocketFinder(hosts, bound_port)), stray_client_detector.watch()
+            connection_limiter.enforce(AcceptedSocketFinder(bound_ip_addresses, bound_port)),
+            stray_client_detector.watch(),
         )
 
     watch_task = start_background(watch_connections(), "watch of connections")
@@ -193,15 +198,15 @@ async def listen(
 
 
 def server_credentials(
-    tls: Callable[[], KeyPair] | None, *, mutual: bool = False
+    get_key_pair: Callable[[], KeyPair] | None, *, mutual: bool = False
 ) -> grpc.ServerCredentials:
     """Return TLS credentials that give each new connection the current certificates.
 
     Open connections are not affected by a renewal.
     """
-    if tls is None:
+    if get_key_pair is None:
         raise ValueError("a listener with TLS needs certificates")
-    key_pair = tls()
+    key_pair = get_key_pair()
 
     def configuration() -> grpc.ServerCertificateConfiguration:
         client_ca = key_pair.client_ca if mutual and isinstance(key_pair, ListenerTls) else None
@@ -212,7 +217,7 @@ def server_credentials(
     def renewed() -> Any:
         nonlocal key_pair
         previous_key_pair = key_pair
-        key_pair = tls()
+        key_pair = get_key_pair()
         return None if key_pair is previous_key_pair else configuration()
 
     return grpc.dynamic_ssl_server_credentials(configuration(), renewed, mutual)
@@ -235,10 +240,10 @@ async def probe_bind_address(address: str, host: str, port: int) -> list[str]:
         address_infos = await asyncio.get_running_loop().getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )
-        for family, kind, protocol, _, target in address_infos:
-            with socket.socket(family, kind, protocol) as probe_socket:
+        for family, socket_type, protocol, _, socket_address in address_infos:
+            with socket.socket(family, socket_type, protocol) as probe_socket:
                 probe_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-                probe_socket.bind(target)
+                probe_socket.bind(socket_address)
     except socket.gaierror as error:
         raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
     except OSError as error:
@@ -250,51 +255,61 @@ async def probe_bind_address(address: str, host: str, port: int) -> list[str]:
 
 
 def _build_service_handler(
-    service: Service, listener: str, mutual: bool, limits: GrpcConnectionLimiter | None
+    service: Service,
+    listener: str,
+    is_mutual_tls: bool,
+    connection_limiter: GrpcConnectionLimiter | None,
 ) -> grpc.GenericRpcHandler:
-    """Return gRPC's handlers for a service. `limits` is None unless callers must log in."""
+    """Return gRPC's handlers for a service. `connection_limiter` is None unless callers must log in."""
 
     def admitted(handler: _Handler) -> _Handler:
         return (
-            handler if limits is None else partial(_authenticate_and_run, service, limits, handler)
+            handler
+            if connection_limiter is None
+            else partial(_authenticate_and_run, service, connection_limiter, handler)
         )
 
-    methods: dict[str, Any] = {}
+    handlers_by_method: dict[str, Any] = {}
     for name in (*service.unary, *service.streams):
         build_incoming_call = partial(
-            _call_from_context, f"/{service.name}/{name}", listener, mutual
+            _call_from_context, f"/{service.name}/{name}", listener, is_mutual_tls
         )
         if name in service.streams:
-            stream = _wrap_stream_handler(build_incoming_call, admitted(service.streams[name]))
-            methods[name] = grpc.stream_stream_rpc_method_handler(stream)
-        elif limits is not None:
-            stream = _wrap_stream_handler(
+            stream_handler = _wrap_stream_handler(
+                build_incoming_call, admitted(service.streams[name])
+            )
+            handlers_by_method[name] = grpc.stream_stream_rpc_method_handler(stream_handler)
+        elif connection_limiter is not None:
+            stream_handler = _wrap_stream_handler(
                 build_incoming_call, admitted(partial(run_unary_on_stream, service.unary[name]))
             )
-            methods[name] = grpc.stream_unary_rpc_method_handler(stream)
+            handlers_by_method[name] = grpc.stream_unary_rpc_method_handler(stream_handler)
         else:
-            unary = _wrap_unary_handler(build_incoming_call, service.unary[name])
-            methods[name] = grpc.unary_unary_rpc_method_handler(unary)
-    return grpc.method_handlers_generic_handler(service.name, methods)
+            unary_handler = _wrap_unary_handler(build_incoming_call, service.unary[name])
+            handlers_by_method[name] = grpc.unary_unary_rpc_method_handler(unary_handler)
+    return grpc.method_handlers_generic_handler(service.name, handlers_by_method)
 
 
 async def _authenticate_and_run(
-    service: Service, limits: GrpcConnectionLimiter, handler: _Handler, stream: ServerStream
+    service: Service,
+    connection_limiter: GrpcConnectionLimiter,
+    handler: _Handler,
+    stream: ServerStream,
 ) -> bytes | None:
     """Authenticate the call, and run its handler within the connection limits.
 
     If the service has no `admit` function to authenticate callers, anybody may call it.
     """
-    caller = limits.record_call_start(stream.call.peer)
-    if not caller.is_authenticated:
-        with limits.count_anonymous_call(caller):
+    login_state = connection_limiter.record_call_start(stream.call.peer)
+    if not login_state.is_authenticated:
+        with connection_limiter.count_anonymous_call(login_state):
             if service.admit is None or not (user := await service.admit(stream.call)):
                 return await handler(stream)
-        caller.is_authenticated = True
-        caller.user = user
+        login_state.is_authenticated = True
+        login_state.user = user
     else:
-        user = (await service.admit(stream.call) if service.admit else "") or caller.user
-    with limits.count_user_call(user):
+        user = (await service.admit(stream.call) if service.admit else "") or login_state.user
+    with connection_limiter.count_user_call(user):
         return await handler(stream)
 
 
@@ -331,34 +346,36 @@ def _wrap_stream_handler(
             return await handler(stream)
         except CallFailed as failure:
             # Copy it: gRPC keeps this frame in a cycle, and the traceback would retain the requests.
-            answer = CallFailed(failure.code, failure.message, failure.details)
+            call_failure = CallFailed(failure.code, failure.message, failure.details)
         except Exception as error:
-            answer = _log_internal_error(stream.call, error)
+            call_failure = _log_internal_error(stream.call, error)
         finally:
             await stream.wait_for_headers()
-        return await _abort_call(context, answer)
+        return await _abort_call(context, call_failure)
 
     return call
 
 
-def _call_from_context(method: str, listener: str, mutual: bool, context: _Context) -> IncomingCall:
+def _call_from_context(
+    method: str, listener: str, is_mutual_tls: bool, context: _Context
+) -> IncomingCall:
     remaining_s = context.time_remaining()
     deadline_ms = None
     if remaining_s is not None:
         deadline_ms = (asyncio.get_running_loop().time() + remaining_s) * 1_000
-    agent = authorization = ""
+    user_agent = authorization = ""
     for key, value in context.invocation_metadata() or ():
         if key == USER_AGENT_KEY:
-            agent = str(value)
+            user_agent = str(value)
         elif key == AUTHORIZATION_KEY:
             authorization = str(value)
     # In the user agent, the application's name precedes that of its gRPC library.
     client_id = (
         ""
-        if agent.startswith(_GRPC_AGENT_PREFIX)
-        else unquote(agent.partition(f" {_GRPC_AGENT_PREFIX}")[0])
+        if user_agent.startswith(_GRPC_AGENT_PREFIX)
+        else unquote(user_agent.partition(f" {_GRPC_AGENT_PREFIX}")[0])
     )
-    principal = _certificate_principal(context) if mutual else ANONYMOUS
+    principal = _certificate_principal(context) if is_mutual_tls else ANONYMOUS
     SILENT_CONNECTIONS.on_call(peer := context.peer())
     return IncomingCall(method, principal, listener, peer, client_id, deadline_ms, authorization)
 
@@ -378,14 +395,14 @@ def _log_internal_error(call: IncomingCall, error: Exception) -> CallFailed:
     return CallFailed(StatusCode.INTERNAL, "a defect of the node; see its log")
 
 
-async def _abort_call(context: _Context, answer: CallFailed) -> NoReturn:
+async def _abort_call(context: _Context, call_failure: CallFailed) -> NoReturn:
     """End the call with a status. This raises the exception with which gRPC unwinds a handler."""
     trailers: tuple[tuple[str, bytes], ...] = ()
-    if answer.details and len(answer.details) <= DETAILS_BYTES_MAX:
-        trailers = ((DETAILS_KEY, answer.details),)
+    if call_failure.details and len(call_failure.details) <= DETAILS_BYTES_MAX:
+        trailers = ((DETAILS_KEY, call_failure.details),)
     await context.abort(
-        _GRPC_STATUS_CODES[answer.code],
-        _truncate_status_message(answer.message),
+        _GRPC_STATUS_CODES[call_failure.code],
+        _truncate_status_message(call_failure.message),
         trailing_metadata=trailers,
     )
 

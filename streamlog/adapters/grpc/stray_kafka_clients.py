@@ -33,7 +33,7 @@ SCAN_DELAYS_S: Final = (0.01, 0.1, 0.4, 1.5)
 """The pauses before each scan of the sockets after a new connection has arrived."""
 SCAN_TIME_SHARE: Final = 0.01
 """The largest fraction of the event loop's time that scanning the sockets may take."""
-SILENT_S_MAX: Final = 1.5
+SILENT_CONNECTION_WATCH_S: Final = 1.5
 """How long a connection that has sent nothing is watched before its packet filter is removed."""
 API_VERSIONS = 18
 METADATA = 3
@@ -42,7 +42,10 @@ _SO_ATTACH_FILTER = 26
 _SO_DETACH_FILTER = 27
 _SO_MEMINFO = 55
 _MEMINFO_DROPS: Final = struct.Struct("32xI")
-"""`SK_MEMINFO_DROPS` in the answer to SO_MEMINFO."""
+"""The layout that extracts a socket's count of dropped packets from the result of SO_MEMINFO.
+
+Linux calls this field `SK_MEMINFO_DROPS`.
+"""
 
 # Operation, instructions to skip if true, instructions to skip if false, operand. The packet begins
 # with its TCP header. A load beyond its end would drop it, so the length is checked first.
@@ -126,7 +129,7 @@ class StrayKafkaClientDetector:
     ) -> None:
         """Close the connection if its packet filter has caught a Kafka request.
 
-        If the client has sent something else, or has stayed silent for SILENT_S_MAX, remove the filter.
+        If the client has sent something else, or has stayed silent for SILENT_CONNECTION_WATCH_S, remove the filter.
         """
         (drop_count,) = _MEMINFO_DROPS.unpack(
             duplicate_socket.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO_DROPS.size)
@@ -136,7 +139,10 @@ class StrayKafkaClientDetector:
             self._checked_sockets.add(connection)
             self._log_stray_client(connection.peer[0], duplicate_socket.getsockname()[1])
             connection.shut_down()
-        elif has_received or time.monotonic() - connection.first_seen_at_s > SILENT_S_MAX:
+        elif (
+            has_received
+            or time.monotonic() - connection.first_seen_at_s > SILENT_CONNECTION_WATCH_S
+        ):
             self._checked_sockets.add(connection)
             duplicate_socket.setsockopt(socket.SOL_SOCKET, _SO_DETACH_FILTER, 0)
 
@@ -152,8 +158,8 @@ class StrayKafkaClientDetector:
 
 
 def _attach_kafka_packet_filter(listening_socket: socket.socket) -> None:
-    code = ctypes.create_string_buffer(
+    bpf_instructions = ctypes.create_string_buffer(
         b"".join(struct.pack("HBBI", *instruction) for instruction in _BPF_PROGRAM)
     )
-    program = struct.pack("HP", len(_BPF_PROGRAM), ctypes.addressof(code))
-    listening_socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, program)
+    bpf_program_struct = struct.pack("HP", len(_BPF_PROGRAM), ctypes.addressof(bpf_instructions))
+    listening_socket.setsockopt(socket.SOL_SOCKET, _SO_ATTACH_FILTER, bpf_program_struct)

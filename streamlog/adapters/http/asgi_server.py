@@ -31,7 +31,7 @@ class _DeadlineConnection(H11Protocol):
     """An HTTP connection that disconnects slow clients. Uvicorn would wait forever for their requests."""
 
     shares: ClassVar[SharedLimit]
-    """The open connections by address, so that one caller cannot take them all."""
+    """The limit on open connections, divided among IP addresses so that one caller cannot take them all."""
     _deadline: asyncio.TimerHandle | None = None
 
     def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
@@ -83,9 +83,9 @@ class _DeadlineConnection(H11Protocol):
         return is_open and not self._is_being_served()
 
     def _is_being_served(self) -> bool:
-        cycle = self.cycle
-        return bool(cycle) and not (
-            cycle.more_body or cycle.response_complete or self.flow.write_paused
+        request_cycle = self.cycle
+        return bool(request_cycle) and not (
+            request_cycle.more_body or request_cycle.response_complete or self.flow.write_paused
         )
 
     def _on_deadline(self) -> None:
@@ -104,8 +104,8 @@ class _ServerWithoutSignals(uvicorn.Server):
 @asynccontextmanager
 async def serving_asgi(
     application: ASGIApp,
-    listener: socket.socket,
-    https: tuple[Path, Path] | None,
+    listening_socket: socket.socket,
+    cert_and_key_paths: tuple[Path, Path] | None,
     connections_max: int,
 ) -> AsyncIterator[None]:
     """Serve an ASGI application while the block runs, and then let its open requests finish.
@@ -127,12 +127,12 @@ async def serving_asgi(
     )
     config.load()
     reload_task = None
-    if https is not None:
-        certificate = HttpsCertificate(*https)
+    if cert_and_key_paths is not None:
+        certificate = HttpsCertificate(*cert_and_key_paths)
         config.ssl = certificate.context
         reload_task = start_background(certificate.reload_forever(), "reload of the certificate")
     server = _ServerWithoutSignals(config)
-    server_task = asyncio.create_task(server.serve([listener]))
+    server_task = asyncio.create_task(server.serve([listening_socket]))
     try:
         yield
     finally:

@@ -34,7 +34,7 @@ class HttpsCertificate:
             error_message = f"the HTTPS certificate cannot be used: {error.message}"
             raise CommandFailed(error_message, EXIT_USAGE) from None
         self.context = self._current_context
-        """The context to listen with. It switches each handshake to the current certificate."""
+        """The TLS context for the listening socket. It switches each handshake to the current certificate."""
         self.context.sni_callback = self._use_current_context
         self._last_reload_error = ""
         self._reload_requested = asyncio.Event()

@@ -264,13 +264,13 @@ class _RequestHandler(BaseHTTPRequestHandler):
 
     def do_GET(self) -> None:
         path = self.path.partition("?")[0]
-        answer = self.server.get_response(path)
-        if answer is None:
+        response = self.server.get_response(path)
+        if response is None:
             self._send_response(
                 HTTPStatus.NOT_FOUND, "text/plain; charset=utf-8", b"there is no such path\n"
             )
         else:
-            self._send_response(*answer)
+            self._send_response(*response)
 
     do_HEAD = do_GET  # noqa: N815 - the name that http.server calls
 
@@ -308,14 +308,14 @@ class _BoundedSocketReader(io.RawIOBase):
         return True
 
     def readinto(self, buffer: Any) -> int:
-        seconds = self._deadline - time.monotonic()
-        if seconds <= 0 or not self._remaining_bytes:
+        remaining_s = self._deadline - time.monotonic()
+        if remaining_s <= 0 or not self._remaining_bytes:
             raise TimeoutError("the request is too slow, or too large")
-        self._connection.settimeout(seconds)
+        self._connection.settimeout(remaining_s)
         with memoryview(buffer) as view:
-            count = self._connection.recv_into(view[: self._remaining_bytes])
-        self._remaining_bytes -= count
-        return count
+            received_bytes = self._connection.recv_into(view[: self._remaining_bytes])
+        self._remaining_bytes -= received_bytes
+        return received_bytes
 
 
 def _unavailable_response(reason: str) -> tuple[int, str, bytes]:

@@ -41,9 +41,9 @@ async def open_access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
                 ports, admin_credentials=_load_admin_credentials(config.admin_password_file)
             )
         if config.audit_file:
-            audit = _open_audit_file(config.audit_file)
-            stack.push_async_callback(asyncio.to_thread, audit.close)
-            ports = replace(ports, audit=audit.write)
+            audit_file = _open_audit_file(config.audit_file)
+            stack.push_async_callback(asyncio.to_thread, audit_file.close)
+            ports = replace(ports, audit=audit_file.write)
         if config.oidc_issuer:
             from streamlog.adapters.identity.oidc import (
                 OidcProvider,  # Other nodes start without PyJWT.

@@ -32,7 +32,7 @@ EVENTS_WAITING_MAX: Final = 10_000
 FILE_BYTES_MAX: Final = 100 << 20
 ROTATED_FILES_KEPT: Final = 9
 WRITE_INTERVAL_S: Final = 0.2
-"""Events within this interval share one write and fsync, and a crash may lose them."""
+"""How often queued audit events are written and fsynced. A crash may lose those not yet written."""
 WARNING_INTERVAL_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 5.0
 
@@ -122,16 +122,16 @@ class AuditFile:
                 self._file.truncate(initial_stat.st_size)
             raise
 
-    def _rotate_if_needed(self, coming_bytes: int) -> None:
-        """Rotate the file if `coming_bytes` would not fit, and reopen it if it was renamed or deleted."""
+    def _rotate_if_needed(self, append_size_bytes: int) -> None:
+        """Rotate the file if `append_size_bytes` would not fit, and reopen it if it was renamed or deleted."""
         path = self._path
         # A link, such as /dev/stdout, is not ours to rename.
         can_rotate = path.is_file() and not path.is_symlink()
-        if can_rotate and path.stat().st_size + coming_bytes > FILE_BYTES_MAX:
-            names = [path, *(Path(f"{path}.{age + 1}") for age in range(ROTATED_FILES_KEPT))]
+        if can_rotate and path.stat().st_size + append_size_bytes > FILE_BYTES_MAX:
+            paths_by_age = [path, *(Path(f"{path}.{age + 1}") for age in range(ROTATED_FILES_KEPT))]
             for age in reversed(range(ROTATED_FILES_KEPT)):
                 with suppress(FileNotFoundError):
-                    names[age].replace(names[age + 1])
+                    paths_by_age[age].replace(paths_by_age[age + 1])
         if not (path.exists() and os.path.samestat(path.stat(), os.fstat(self._file.fileno()))):
             old_file = self._file
             self._file = _open_for_append(path)

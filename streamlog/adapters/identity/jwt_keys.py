@@ -28,7 +28,7 @@ ALGORITHMS: Final = {
     "Ed25519": ("EdDSA",),
 }
 """The allowed algorithms, by the key's curve or type."""
-RSA_BITS: Final = range(2_048, 8_193)
+ALLOWED_RSA_KEY_BITS: Final = range(2_048, 8_193)
 KEYS_MAX: Final = 100
 CLOCK_LEEWAY_MS: Final = 30_000
 USER_CHARACTERS_MAX: Final = 250
@@ -37,7 +37,7 @@ CLAIM_TIME_SECONDS_MAX: Final = 253_402_300_800
 
 _ALLOWED_ALGORITHMS: Final = tuple(name for names in ALGORITHMS.values() for name in names)
 _SCOPE_CLAIMS: Final = ("scope", "scp")
-"""These claims are one string of names that are separated by spaces (RFC 8693 §4.2)."""
+"""The JWT claims whose value is one string of names that are separated by spaces (RFC 8693 §4.2)."""
 _COMPACT_JWT_PATTERN = re.compile(r"[\w-]+\.[\w-]+\.[\w-]*", re.ASCII)
 _MALFORMED_INPUT_ERRORS: Final = (
     jwt.PyJWTError,
@@ -82,7 +82,7 @@ def parse_keys(document: bytes) -> SigningKeys:
             for algorithm in ALGORITHMS[jwk_entry.get("crv") or jwk_entry["kty"]]:
                 if jwk_entry.get("alg", algorithm) == algorithm:
                     key = jwt.PyJWK(jwk_entry, algorithm)
-                    if key.key_type != "RSA" or key.key.key_size in RSA_BITS:
+                    if key.key_type != "RSA" or key.key.key_size in ALLOWED_RSA_KEY_BITS:
                         keys[key.key_id, algorithm] = key
     if len({key_id for key_id, _ in keys}) == 1:  # Tokens need not name the only key.
         keys |= {(None, algorithm): key for (_, algorithm), key in keys.items()}
@@ -107,14 +107,16 @@ class JwtVerifier:
         """
         old_keys = self.keys
         self.keys = {
-            name: old_keys[name] if name in old_keys and old_keys[name].key == key.key else key
-            for name, key in keys.items()
+            key_id_and_algorithm: old_keys[key_id_and_algorithm]
+            if key_id_and_algorithm in old_keys and old_keys[key_id_and_algorithm].key == key.key
+            else key
+            for key_id_and_algorithm, key in keys.items()
         }
 
     def verify(self, token: str, now_ms: int) -> JwtClaims:
         """Verify the token and return its claims. Raises TokenRefused, and no other exception."""
-        name = _key_id_and_algorithm(token)
-        if (key := self.keys.get(name)) is None:
+        key_id_and_algorithm = _key_id_and_algorithm(token)
+        if (key := self.keys.get(key_id_and_algorithm)) is None:
             raise UnknownKey(f"{self._config.oidc_issuer} does not publish the token's key")
         claims = self._decode_verified_claims(token, key)
         expires_at_ms = _time_claim_ms(claims, "exp") + CLOCK_LEEWAY_MS
@@ -127,7 +129,9 @@ class JwtVerifier:
             raise TokenRefused("the token is not valid yet: compare the clocks")
         user = _user_from_claims(claims, self._config.oidc_user_claim)
         roles = _roles_from_claims(claims, self._config.oidc_roles_claim)
-        return JwtClaims(user, roles, expires_at_ms, lambda: self.keys.get(name) is key)
+        return JwtClaims(
+            user, roles, expires_at_ms, lambda: self.keys.get(key_id_and_algorithm) is key
+        )
 
     def _decode_verified_claims(self, token: str, key: jwt.PyJWK) -> dict[str, Any]:
         issuer = self._config.oidc_issuer
@@ -174,10 +178,10 @@ def _key_id_and_algorithm(token: str) -> tuple[str | None, str]:
     raise TokenRefused(f"the token is not a JWT of at most {TOKEN_CHARACTERS_MAX} characters")
 
 
-def _time_claim_ms(claims: Mapping[str, Any], name: str) -> int:
-    seconds = claims.get(name, 0)
+def _time_claim_ms(claims: Mapping[str, Any], claim_name: str) -> int:
+    seconds = claims.get(claim_name, 0)
     if type(seconds) not in {int, float} or not 0 <= seconds < CLAIM_TIME_SECONDS_MAX:
-        raise TokenRefused(f"the claim {name} is not a time in seconds")
+        raise TokenRefused(f"the claim {claim_name} is not a time in seconds")
     return int(seconds * 1_000)
 
 
@@ -192,8 +196,8 @@ def _find_claim(claims: Mapping[str, Any], name: str) -> object:
     return claim
 
 
-def _user_from_claims(claims: Mapping[str, Any], name: str) -> str:
-    user = _find_claim(claims, name)
+def _user_from_claims(claims: Mapping[str, Any], claim_name: str) -> str:
+    user = _find_claim(claims, claim_name)
     if not (
         isinstance(user, str)
         and 0 < len(user) <= USER_CHARACTERS_MAX
@@ -201,22 +205,22 @@ def _user_from_claims(claims: Mapping[str, Any], name: str) -> str:
         and " " not in user
     ):
         raise TokenRefused(
-            f"the claim {name} (oidc.user.claim) is not 1 to {USER_CHARACTERS_MAX} printable"
+            f"the claim {claim_name} (oidc.user.claim) is not 1 to {USER_CHARACTERS_MAX} printable"
             " characters without spaces"
         )
     # Many providers let users enter any e-mail address.
-    if name == "email" and claims.get("email_verified", True) not in (True, "true"):
+    if claim_name == "email" and claims.get("email_verified", True) not in (True, "true"):
         raise TokenRefused("the provider has not verified the claim email")
     return user
 
 
-def _roles_from_claims(claims: Mapping[str, Any], name: str) -> tuple[str, ...]:
-    if not name or (claim := _find_claim(claims, name)) is None:
+def _roles_from_claims(claims: Mapping[str, Any], claim_name: str) -> tuple[str, ...]:
+    if not claim_name or (claim := _find_claim(claims, claim_name)) is None:
         return ()
-    if name in _SCOPE_CLAIMS and isinstance(claim, str):
+    if claim_name in _SCOPE_CLAIMS and isinstance(claim, str):
         claim = claim.split()
     roles = claim if isinstance(claim, list) else [claim]
     if not all(isinstance(role, str) for role in roles):
-        raise TokenRefused(f"the claim {name} (oidc.roles.claim) is not a list of names")
+        raise TokenRefused(f"the claim {claim_name} (oidc.roles.claim) is not a list of names")
     # No ACL can name an invalid role, and a lone surrogate could not be encoded in a response.
     return tuple(filter(is_valid_role_name, roles))

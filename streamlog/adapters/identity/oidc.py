@@ -42,7 +42,10 @@ REFRESH_INTERVAL_S: Final = 300.0
 FIRST_RETRY_PAUSE_S: Final = 1.0
 """The pause after a failed fetch. It doubles with each further failure, up to REFETCH_PAUSE_S."""
 REFETCH_PAUSE_S: Final = 30.0
-"""The shortest time between two fetches for unknown keys, and the longest pause after a failure."""
+"""The shortest time between two fetches of the provider's keys that tokens with unknown keys trigger.
+
+It is also the longest pause before a failed fetch is retried.
+"""
 STALE_KEYS_LIFETIME_S: Final = 86_400.0
 FETCH_TIMEOUT_S: Final = 10.0
 """The time limit for fetching one document, from the DNS lookup to the last byte."""
@@ -95,17 +98,19 @@ class OidcProvider:
 
     async def run(self) -> None:
         """Fetch the provider's signing keys periodically and on request, until cancelled."""
-        retry_s = FIRST_RETRY_PAUSE_S
+        retry_pause_s = FIRST_RETRY_PAUSE_S
         while True:
             self._fetch_finished.clear()
             self._refetch_requested.clear()
             await self._refresh_keys()
             self._fetch_finished.set()
             await _wait_for_event(
-                self._refetch_requested, retry_s if self._fetch_error else REFRESH_INTERVAL_S
+                self._refetch_requested, retry_pause_s if self._fetch_error else REFRESH_INTERVAL_S
             )
-            retry_s = (
-                min(2 * retry_s, REFETCH_PAUSE_S) if self._fetch_error else FIRST_RETRY_PAUSE_S
+            retry_pause_s = (
+                min(2 * retry_pause_s, REFETCH_PAUSE_S)
+                if self._fetch_error
+                else FIRST_RETRY_PAUSE_S
             )
 
     async def _refresh_keys(self) -> None:
@@ -154,20 +159,20 @@ class OidcProvider:
         return ssl.create_default_context(cafile=self._config.oidc_ca_file or None)
 
 
-async def _wait_for_event(event: asyncio.Event, within_s: float) -> bool:
-    """Wait up to `within_s` for the event, and return whether it was set."""
+async def _wait_for_event(event: asyncio.Event, timeout_s: float) -> bool:
+    """Wait up to `timeout_s` for the event, and return whether it was set."""
     with suppress(TimeoutError):
-        async with asyncio.timeout(within_s):
+        async with asyncio.timeout(timeout_s):
             return await event.wait()
     return False
 
 
-def _keys_url(discovery: bytes, issuer: str) -> str:
+def _keys_url(discovery_document: bytes, issuer: str) -> str:
     """Return the keys' URL from a discovery document (OpenID Connect Discovery 1.0 §4.3).
 
     Raises ValueError if the document names another issuer, or the URL is not protected by TLS.
     """
-    content = parse_json_object(discovery)
+    content = parse_json_object(discovery_document)
     if (reported_issuer := content.get("issuer")) != issuer:
         raise ValueError(
             f"oidc.issuer is {issuer!r}, but the provider calls itself {reported_issuer!r}"
@@ -205,9 +210,9 @@ async def _http_get(url: str, tls: ssl.SSLContext | None) -> bytes:
 
 
 def _parse_response_body(raw_response: bytes) -> bytes:
-    source = SimpleNamespace(makefile=lambda _: io.BytesIO(raw_response))
+    fake_socket = SimpleNamespace(makefile=lambda _: io.BytesIO(raw_response))
     try:
-        with HTTPResponse(cast("socket.socket", source)) as response:
+        with HTTPResponse(cast("socket.socket", fake_socket)) as response:
             response.begin()
             if response.status == HTTPStatus.OK:
                 return response.read(RESPONSE_BYTES_MAX)

@@ -66,19 +66,21 @@ class FolderStore:
         return stored_objects
 
     async def _run_on_thread(
-        self, verb: str, name: str, work: Callable[[Path], _ResultT]
+        self, operation_name: str, name: str, work: Callable[[Path], _ResultT]
     ) -> _ResultT:
         try:
             return await asyncio.get_running_loop().run_in_executor(
                 self._threads, work, self._root / name
             )
         except OSError as error:
-            kinds = {
+            error_classes_by_failure = {
                 ("read", FileNotFoundError): ObjectMissing,
                 ("write", FileExistsError): ObjectExists,
             }
-            kind = kinds.get((verb, type(error)), StoreFailed)
-            raise kind(f"cannot {verb} {name} in {self.location}: {error.strerror}") from error
+            error_class = error_classes_by_failure.get((operation_name, type(error)), StoreFailed)
+            raise error_class(
+                f"cannot {operation_name} {name} in {self.location}: {error.strerror}"
+            ) from error
 
 
 def _read_range(path: Path, start: int, length: int | None) -> bytes:
@@ -89,15 +91,15 @@ def _read_range(path: Path, start: int, length: int | None) -> bytes:
 
 def _write_atomically(path: Path, content: bytes, *, exclusive: bool) -> None:
     _make_folder(path.parent)
-    descriptor, temporary = tempfile.mkstemp(prefix=f"{path.name}.", dir=path.parent)
+    descriptor, temporary_path = tempfile.mkstemp(prefix=f"{path.name}.", dir=path.parent)
     try:
         with os.fdopen(descriptor, "wb") as file:
             file.write(content)
             file.flush()
             os.fsync(descriptor)
-        (os.link if exclusive else os.replace)(temporary, path)
+        (os.link if exclusive else os.replace)(temporary_path, path)
     finally:
-        Path(temporary).unlink(missing_ok=True)
+        Path(temporary_path).unlink(missing_ok=True)
     _sync_folder(path.parent)
 
 

@@ -33,7 +33,7 @@ from streamlog.model.object_store import (
 from streamlog.model.redaction import redact_urls
 
 RETRIES: Final = 5
-EXIT_WAIT_S: Final = 30.0
+THREAD_WAIT_AT_EXIT_S: Final = 30.0
 REQUEST_TIMEOUT: Final = timedelta(minutes=2)
 
 _LOCATION_PATTERN: Final = re.compile(r"s3://([\w.-]+)((?:/[\w=+-][\w.=+-]*)*)/?", re.ASCII)
@@ -61,7 +61,10 @@ class S3Store:
     """
 
     def __init__(self, location: str, environment: Mapping[str, str]) -> None:
-        """Raise ValueError if the location or the AWS_* variables are not valid."""
+        """Configure the S3 client for `s3://BUCKET/PREFIX`, with the AWS_* variables in `environment`.
+
+        Raises ValueError if the location or those variables are not valid.
+        """
         if (location_match := _LOCATION_PATTERN.fullmatch(location)) is None:
             raise ValueError(
                 f"the location {redact_urls(location)!r} is not valid; write s3://BUCKET/PREFIX with"
@@ -70,17 +73,17 @@ class S3Store:
         self.location = location.removesuffix("/")
         config: Any = {**s3_config_from_environment(environment), "disable_bulk_delete": True}
         self._server_name = config.get("endpoint", "Amazon S3")
-        options: Any = {
+        client_options: Any = {
             "allow_http": self._server_name.startswith("http://"),
             "timeout": REQUEST_TIMEOUT,
         }
         if certificates := trusted_certificates(environment):
-            options["root_certificate"] = certificates
+            client_options["root_certificate"] = certificates
         self._create_s3_client = partial(
             obstore.store.S3Store,
             location_match[1],
             prefix=location_match[2][1:] or None,
-            client_options=options,
+            client_options=client_options,
             retry_config={"max_retries": RETRIES},
         )
         self._config_with_checksum: Any = _CHECKSUM_CONFIG | config
@@ -98,12 +101,12 @@ class S3Store:
         self._lacks_conditional_writes = False
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:
-        attempted_store = self._store
+        attempted_s3_client = self._store
         try:
             await self._put_once(name, content, exclusive=exclusive)
         except _ChecksumRequired:
-            if self._store is attempted_store:
-                if "checksum_algorithm" in attempted_store.config:
+            if self._store is attempted_s3_client:
+                if "checksum_algorithm" in attempted_s3_client.config:
                     raise
                 # This loads the system's certificates, which takes too long for the event loop.
                 self._store = await asyncio.to_thread(
@@ -144,7 +147,7 @@ class S3Store:
 
     @contextmanager
     def _translating_errors(
-        self, verb: str, name: str, *, exclusive: bool = False
+        self, operation_name: str, name: str, *, exclusive: bool = False
     ) -> Iterator[None]:
         """Convert obstore's exceptions in the block into `ObjectStore` errors with a short message.
 
@@ -154,9 +157,9 @@ class S3Store:
             yield
         except (BaseError, OSError, NotImplementedError) as error:
             error_text = str(error)
-            code = ""
+            error_code = ""
             is_transient = False
-            status = (
+            http_status = (
                 status_match[1]
                 if (status_match := re.search(r"status code: (\d{3})", error_text))
                 else ""
@@ -164,28 +167,28 @@ class S3Store:
             if server_error_match := re.search(
                 r"<Code>(.*?)</Code>\s*<Message>(.*?)\.?</Message>", error_text
             ):
-                code = server_error_match[1]
-                reason = f"{server_error_match[2]} ({code})"
+                error_code = server_error_match[1]
+                reason = f"{server_error_match[2]} ({error_code})"
             elif causes := re.findall(r'message: "(.*)"|(TimedOut|InvalidCertificate)', error_text):
-                code = "".join(causes[-1])
-                reason = f"{self._server_name} cannot be reached ({code})"
+                error_code = "".join(causes[-1])
+                reason = f"{self._server_name} cannot be reached ({error_code})"
             else:
                 reason = error_text.partition("\n")[0][:500]
-            if status:
-                is_transient = status in _TRANSIENT_STATUSES or code == "RequestTimeout"
+            if http_status:
+                is_transient = http_status in _TRANSIENT_STATUSES or error_code == "RequestTimeout"
             elif "HttpError" in error_text:
-                is_transient = self._has_ever_succeeded and code != "InvalidCertificate"
+                is_transient = self._has_ever_succeeded and error_code != "InvalidCertificate"
             error_class = StoreUnavailable if is_transient else StoreFailed
             if isinstance(error, AlreadyExistsError):
                 error_class = ObjectExists
-            elif isinstance(error, FileNotFoundError) and code != "NoSuchBucket":
+            elif isinstance(error, FileNotFoundError) and error_code != "NoSuchBucket":
                 error_class = ObjectMissing
-            elif status == "400" and re.search("(?i)content-md5|x-amz-checksum", reason):
+            elif http_status == "400" and re.search("(?i)content-md5|x-amz-checksum", reason):
                 error_class = _ChecksumRequired
-            elif exclusive and (status == "501" or "NotImplemented" in error_text):
+            elif exclusive and (http_status == "501" or "NotImplemented" in error_text):
                 error_class = ExclusiveWriteUnsupported
                 self._lacks_conditional_writes = True
-            message = f"cannot {verb} {name} in {self.location}: {reason}{_ADVICE_BY_ERROR_CODE.get(code, '')}"
+            message = f"cannot {operation_name} {name} in {self.location}: {reason}{_ADVICE_BY_ERROR_CODE.get(error_code, '')}"
             raise error_class(redact_urls(message)) from None
         self._has_ever_succeeded = True
 
@@ -197,7 +200,7 @@ def _wait_for_library_threads() -> None:
     Such a thread delivers a result by waking the event loop, so the program can finish before the
     thread has returned. Python would then end the thread by force, which aborts the whole process.
     """
-    deadline_s = time.monotonic() + EXIT_WAIT_S
+    deadline_s = time.monotonic() + THREAD_WAIT_AT_EXIT_S
     while time.monotonic() < deadline_s:
         running_thread_ids = sys._current_frames().keys()  # noqa: SLF001 - this function is documented
         if running_thread_ids <= {thread.ident for thread in threading.enumerate()}:

@@ -26,7 +26,7 @@ _CREDENTIAL_VARIABLES: Final = (
     ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE"),
     ("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",),
 )
-_OTHER_VARIABLES: Final = ("AWS_SESSION_TOKEN", "AWS_REGION", "AWS_CHECKSUM_ALGORITHM")
+_OPTIONAL_AWS_VARIABLES: Final = ("AWS_SESSION_TOKEN", "AWS_REGION", "AWS_CHECKSUM_ALGORITHM")
 _ENDPOINT_VARIABLES: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
 """The variables that can hold the server's address. The first one that is set is used."""
 _ENDPOINT_URL_PATTERN: Final = re.compile(
@@ -38,7 +38,7 @@ def s3_config_from_environment(environment: Mapping[str, str]) -> dict[str, str]
     """Read the S3 credentials, region and endpoint from the AWS_* variables. Raises ValueError."""
     set_variables = {
         variable: value
-        for variables in (*_CREDENTIAL_VARIABLES, _OTHER_VARIABLES)
+        for variables in (*_CREDENTIAL_VARIABLES, _OPTIONAL_AWS_VARIABLES)
         for variable in variables
         if (value := environment.get(variable, "").strip())
     }
@@ -72,11 +72,11 @@ def trusted_certificates(environment: Mapping[str, str]) -> bytes | None:
     if not (path := environment.get(CA_BUNDLE_VARIABLE)):
         return None
     try:
-        content = Path(path).expanduser().read_bytes()
+        ca_bundle = Path(path).expanduser().read_bytes()
     except OSError as error:
         raise ValueError(
             f"{CA_BUNDLE_VARIABLE} is {path}, which cannot be read: {error.strerror}"
         ) from None
-    if b"-----BEGIN CERTIFICATE-----" not in content:
+    if b"-----BEGIN CERTIFICATE-----" not in ca_bundle:
         raise ValueError(f"{CA_BUNDLE_VARIABLE} is {path}, which has no certificate in PEM format")
-    return content
+    return ca_bundle

@@ -33,8 +33,8 @@ from streamlog.adapters.tls.certificates import PeerTls, tls_error_text
 CONNECT_TIMEOUT_MS: Final = 1_000
 TLS_OPEN_TIMEOUT_MS: Final = 10_000
 """The time limit for opening a TLS connection, including the wait behind other connection attempts."""
-NO_REUSE_MS: Final = 10_000
-"""After a node has refused to reuse connections, each call to it gets a new one for this long."""
+REUSE_REFUSED_BACKOFF_MS: Final = 10_000
+"""How long each call to a node gets a new connection, after that node has refused to reuse one."""
 
 _LOG = logging.getLogger(__name__)
 T = TypeVar("T")
@@ -52,23 +52,31 @@ class PeerClientStream:
         """The task that opens the connection. The channel owns it."""
 
     async def send(self, message: bytes) -> None:
-        call = self._connection if self._connection is not None else await self.wait_until_open()
-        await call.send(message)
+        connection = (
+            self._connection if self._connection is not None else await self.wait_until_open()
+        )
+        await connection.send(message)
 
     async def receive(self) -> bytes | None:
-        call = self._connection if self._connection is not None else await self.wait_until_open()
-        return await call.receive()
+        connection = (
+            self._connection if self._connection is not None else await self.wait_until_open()
+        )
+        return await connection.receive()
 
     def send_nowait(self, message: bytes) -> bool:
         return self._connection is not None and self._connection.send_nowait(message)
 
-    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        call = self._connection if self._connection is not None else await self.wait_until_open()
-        return await call.receive_each(take)
+    async def receive_each(self, on_message: Callable[[bytes], T | None]) -> T | None:
+        connection = (
+            self._connection if self._connection is not None else await self.wait_until_open()
+        )
+        return await connection.receive_each(on_message)
 
     async def done_sending(self) -> None:
-        call = self._connection if self._connection is not None else await self.wait_until_open()
-        await call.done_sending()
+        connection = (
+            self._connection if self._connection is not None else await self.wait_until_open()
+        )
+        await connection.done_sending()
 
     def cancel(self) -> None:
         if self._connection is not None:
@@ -79,14 +87,14 @@ class PeerClientStream:
 
     async def _open_connection(self) -> None:
         try:
-            call = await self._channel.open_connection(self._method)
+            connection = await self._channel.open_connection(self._method)
         except CallFailed as failure:
             self._failure = self._failure or failure
         except Exception as error:
             _LOG.exception("peer_stream_defect", extra={"method": self._method})
             self._failure = CallFailed(StatusCode.INTERNAL, f"a defect of this node: {error!r}")
         else:
-            self._connection = call
+            self._connection = connection
 
     async def wait_until_open(self) -> ClientConnection:
         """Wait for the connection to open, and return it. Raises CallFailed."""
@@ -182,7 +190,7 @@ class PeerChannel:
             connection.cancel()
             if failure.code not in {StatusCode.UNIMPLEMENTED, StatusCode.PERMISSION_DENIED}:
                 raise
-            self._connection_reuse_off_until_s = now_s + NO_REUSE_MS / 1_000
+            self._connection_reuse_off_until_s = now_s + REUSE_REFUSED_BACKOFF_MS / 1_000
             return None
         return connection
 
@@ -192,15 +200,15 @@ class PeerChannel:
         The connection is then kept for reuse.
         """
         try:
-            answer = await reuse.finish_call(connection, request)
+            response_or_failure = await reuse.finish_call(connection, request)
         except BaseException:
             connection.cancel()
             raise
         if self._is_open:
             self._idle_connections.keep(connection)
-        if isinstance(answer, CallFailed):
-            raise answer
-        return answer
+        if isinstance(response_or_failure, CallFailed):
+            raise response_or_failure
+        return response_or_failure
 
     async def _call_as_stream(self, method: str, request: bytes) -> bytes:
         """Make a unary call as a stream with one message in each direction."""
@@ -208,12 +216,12 @@ class PeerChannel:
         try:
             await stream.send(request)
             await stream.done_sending()
-            answer = await stream.receive()
-            if answer is None:
+            response = await stream.receive()
+            if response is None:
                 reason = f"{self._address} ended {method} without an answer"
                 raise CallFailed(StatusCode.INTERNAL, reason)
             await stream.receive()  # Wait for the call's final status.
-            return answer
+            return response
         finally:
             stream.cancel()
 
@@ -243,9 +251,9 @@ class PeerChannel:
         """Open a connection for one call. Raises CallFailed."""
         if self._peer_trust.tls is None:
             return await self._discover_and_connect(method)
-        turns = self._endpoint_cache.connect_semaphore(self._address, self._node_id)
+        connect_semaphore = self._endpoint_cache.connect_semaphore(self._address, self._node_id)
         try:
-            async with asyncio.timeout(TLS_OPEN_TIMEOUT_MS / 1_000), turns:
+            async with asyncio.timeout(TLS_OPEN_TIMEOUT_MS / 1_000), connect_semaphore:
                 return await self._discover_and_connect(method)
         except TimeoutError:
             reason = f"too many calls wait for a connection to {self._address}"
@@ -298,10 +306,10 @@ class PeerChannel:
         On failure, drop that port from the cache, and raise OSError or CallFailed.
         """
         tls = self._choose_tls_for_endpoint(endpoint)
-        verify = None if tls is None else partial(self._verify_peer, tls)
+        verify_peer = None if tls is None else partial(self._verify_peer, tls)
         host, _ = split_address(self._address)
         connection = ClientConnection(
-            self._address, endpoint.listener_id, method, self._frame_bytes_max, verify
+            self._address, endpoint.listener_id, method, self._frame_bytes_max, verify_peer
         )
         try:
             async with asyncio.timeout(CONNECT_TIMEOUT_MS / 1_000):

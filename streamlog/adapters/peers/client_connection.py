@@ -1,4 +1,4 @@
-"""The calling end of one connection to another node's peer port."""
+"""Implements the calling end of one connection to another node's port for nodes (`peer.port`)."""
 
 from __future__ import annotations
 
@@ -73,10 +73,13 @@ class ClientConnection(PeerConnection):
             self.cancel()
             raise
 
-    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        """Receive messages. Cancelling the wait cancels the whole call."""
+    async def receive_each(self, on_message: Callable[[bytes], T | None]) -> T | None:
+        """Pass each received message to `on_message` until `on_message` returns a result, and return that result.
+
+        Cancelling the wait cancels the whole call.
+        """
         try:
-            return await super().receive_each(take)
+            return await super().receive_each(on_message)
         except asyncio.CancelledError:
             self.cancel()
             raise
@@ -116,9 +119,9 @@ class ClientConnection(PeerConnection):
     def _handle_preface(self, data: bytes) -> int | None:
         return read_server_preface(data)
 
-    def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
-        if kind is not FrameType.END:
-            raise MalformedStream(f"an unexpected frame of type {kind.name}")
+    def _handle_control_frame(self, frame_type: FrameType, payload: bytes) -> None:
+        if frame_type is not FrameType.END:
+            raise MalformedStream(f"an unexpected frame of type {frame_type.name}")
         failure = parse_end_payload(payload)
         self._peer_finished_sending = self._closed_for_sending = True
         if failure is not None:
@@ -131,8 +134,8 @@ class ClientConnection(PeerConnection):
             "peer_stream_malformed",
             extra={"peer": self._address, "method": self._method, "reason": str(error)},
         )
-        too_large = isinstance(error, MessageTooLarge)
-        code = StatusCode.RESOURCE_EXHAUSTED if too_large else StatusCode.UNAVAILABLE
+        is_message_too_large = isinstance(error, MessageTooLarge)
+        code = StatusCode.RESOURCE_EXHAUSTED if is_message_too_large else StatusCode.UNAVAILABLE
         self._is_discarding_input = True
         self._fail_call(CallFailed(code, f"{self._address}: {error}"))
         self.abort()

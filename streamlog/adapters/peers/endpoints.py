@@ -28,7 +28,7 @@ from streamlog.model.settings.address import host_of
 PEER_SERVICE_NAME: Final = pb.DESCRIPTOR.services_by_name["PeerService"].full_name
 PEER_ENDPOINT_METHOD: Final = "PeerEndpoint"
 ENDPOINTS_MAX: Final = 1_000
-"""The most endpoints that are cached. At the limit, the cache is cleared."""
+"""The most other nodes whose peer port and TLS mode are cached. At the limit, the cache is cleared."""
 CONCURRENT_TLS_OPENS_MAX: Final = 8
 """The most TLS connections that are opened to a node at once. Hundreds at once would all time out.
 """
@@ -39,7 +39,10 @@ _BAD_CERTIFICATE_PHRASES: Final = (
 )
 """The phrases by which gRPC reports a bad certificate, since it has no status code for that."""
 _NO_TLS_ERROR: Final = "WRONG_VERSION_NUMBER"
-"""The error of a port without TLS, whose text also mentions the verification of certificates."""
+"""The OpenSSL error that a TLS client gets from a port that speaks clear text.
+
+gRPC's text for it also mentions verification, so it must not be mistaken for a bad certificate.
+"""
 
 _LOG = logging.getLogger(__name__)
 Value = TypeVar("Value")
@@ -57,12 +60,15 @@ class PeerEndpointCache:
         self._tries_tls_first = tls_first
         self.cached: dict[str, pb.PeerEndpointResponse] = {}
         self.last_known_endpoints: dict[str, pb.PeerEndpointResponse] = {}
-        """The last known endpoints, including those that `forget` has removed from `cached`."""
+        """The last known peer port and TLS mode of each node, by its client address.
+
+        Unlike `cached`, this keeps an entry after `forget`, as a fallback if the node cannot be asked.
+        """
         self._uses_tls_by_address: dict[str, bool] = {}
         self._unreachable_ports: dict[str, int] = {}
-        """The peer ports that could not be reached, by address.
+        """The peer port of each node that this node failed to connect to, by that node's client address.
 
-        The next `PeerEndpoint` request to each node reports its port.
+        The next `PeerEndpoint` request to such a node tells it that its port is unreachable.
         """
         self._connect_semaphores = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
         self._log_limit = LogRateLimiter(time.monotonic)
@@ -70,9 +76,11 @@ class PeerEndpointCache:
     async def discover(self, address: str, timeout_ms: float) -> pb.PeerEndpointResponse:
         """Ask the node at this client address for its peer port, and cache that. Raises CallFailed."""
         request = pb.PeerEndpointRequest(unreachable_port=self._unreachable_ports.pop(address, 0))
-        answer = await self._request_peer_endpoint(address, request.SerializeToString(), timeout_ms)
+        response_bytes = await self._request_peer_endpoint(
+            address, request.SerializeToString(), timeout_ms
+        )
         try:
-            endpoint = pb.PeerEndpointResponse.FromString(answer)
+            endpoint = pb.PeerEndpointResponse.FromString(response_bytes)
         except DecodeError as error:
             raise CallFailed(StatusCode.UNAVAILABLE, f"{address}: {error}") from error
         if endpoint.version != VERSION or not 0 < endpoint.port <= PORT_MAX:
@@ -118,10 +126,14 @@ class PeerEndpointCache:
         tries_tls_first = self._uses_tls_by_address.get(address, self._tries_tls_first)
         failures = []
         for uses_tls in (tries_tls_first, not tries_tls_first):
-            ca = (listener_tls.ca if listener_tls else b"") if uses_tls else None
+            trusted_ca_pem = (listener_tls.ca if listener_tls else b"") if uses_tls else None
             try:
                 response = await call_once(
-                    address, f"/{PEER_SERVICE_NAME}/{PEER_ENDPOINT_METHOD}", request, timeout_ms, ca
+                    address,
+                    f"/{PEER_SERVICE_NAME}/{PEER_ENDPOINT_METHOD}",
+                    request,
+                    timeout_ms,
+                    trusted_ca_pem,
                 )
             except CallFailed as failure:
                 if failure.code is not StatusCode.UNAVAILABLE:
@@ -160,8 +172,8 @@ async def _has_one_ip_address(address: str) -> bool:
         return False
 
 
-def _put_in_bounded_cache(table: dict[str, Value], address: str, value: Value) -> None:
+def _put_in_bounded_cache(values_by_address: dict[str, Value], address: str, value: Value) -> None:
     """Store a value by address, and clear the table first if it has ENDPOINTS_MAX entries."""
-    if len(table) >= ENDPOINTS_MAX:
-        table.clear()
-    table[address] = value
+    if len(values_by_address) >= ENDPOINTS_MAX:
+        values_by_address.clear()
+    values_by_address[address] = value

@@ -45,15 +45,17 @@ _MAGIC = b"\x89SLPEER\n"
 SERVER_PREFACE = _MAGIC + bytes([VERSION])
 METHOD_BYTES_MAX = 255
 MESSAGE_CHARACTERS_MAX = 2_000
-"""The length at which a status message is truncated."""
+"""The most characters of a failed call's error message in an END frame. A longer one is truncated."""
 DETAILS_BYTES_MAX = 6_000
 """The size above which status details are omitted, as they are over gRPC."""
 _LISTENER_ID = struct.Struct("<Q")
 _FRAME_HEADER = struct.Struct("<IB")
 _STATUS_HEADER = struct.Struct("<BH")
-_END_BYTES_MAX = _STATUS_HEADER.size + 4 * MESSAGE_CHARACTERS_MAX + DETAILS_BYTES_MAX
+_END_FRAME_PAYLOAD_BYTES_MAX = _STATUS_HEADER.size + 4 * MESSAGE_CHARACTERS_MAX + DETAILS_BYTES_MAX
 _MERGE_BELOW_BYTES = 4 << 10
-"""Smaller chunks are merged, so that a frame that arrives slowly does not cost an object per byte.
+"""The size below which received chunks of an incomplete frame are merged into one buffer.
+
+Otherwise a frame that arrives slowly could cost one Python object per byte.
 """
 
 
@@ -89,10 +91,17 @@ def encode_client_preface(listener_id: int, method: str) -> bytes:
 
     `method` must have 1 to 255 ASCII characters.
     """
-    name = method.encode("ascii")
-    if not 1 <= len(name) <= METHOD_BYTES_MAX:
-        raise ValueError(f"method of {len(name)} bytes: 1 to {METHOD_BYTES_MAX} are allowed")
-    return SERVER_PREFACE + _LISTENER_ID.pack(listener_id) + bytes([len(name)]) + name
+    encoded_method = method.encode("ascii")
+    if not 1 <= len(encoded_method) <= METHOD_BYTES_MAX:
+        raise ValueError(
+            f"method of {len(encoded_method)} bytes: 1 to {METHOD_BYTES_MAX} are allowed"
+        )
+    return (
+        SERVER_PREFACE
+        + _LISTENER_ID.pack(listener_id)
+        + bytes([len(encoded_method)])
+        + encoded_method
+    )
 
 
 def read_client_preface(data: bytes) -> ClientPreface | None:
@@ -100,18 +109,22 @@ def read_client_preface(data: bytes) -> ClientPreface | None:
 
     Raises MalformedStream.
     """
-    start = read_server_preface(data)
-    if start is None or len(data) <= start + _LISTENER_ID.size:
+    byte_index = read_server_preface(data)
+    if byte_index is None or len(data) <= byte_index + _LISTENER_ID.size:
         return None
-    (listener_id,) = _LISTENER_ID.unpack_from(data, start)
-    start += _LISTENER_ID.size
-    length = data[start]
-    name = data[start + 1 : start + 1 + length]
-    if length == 0 or not name.isascii():
-        raise MalformedStream(f"method {name!r} is not 1 to {METHOD_BYTES_MAX} ASCII characters")
-    if len(name) < length:
+    (listener_id,) = _LISTENER_ID.unpack_from(data, byte_index)
+    byte_index += _LISTENER_ID.size
+    method_size_bytes = data[byte_index]
+    encoded_method = data[byte_index + 1 : byte_index + 1 + method_size_bytes]
+    if method_size_bytes == 0 or not encoded_method.isascii():
+        raise MalformedStream(
+            f"method {encoded_method!r} is not 1 to {METHOD_BYTES_MAX} ASCII characters"
+        )
+    if len(encoded_method) < method_size_bytes:
         return None
-    return ClientPreface(listener_id, name.decode("ascii"), start + 1 + length)
+    return ClientPreface(
+        listener_id, encoded_method.decode("ascii"), byte_index + 1 + method_size_bytes
+    )
 
 
 def read_server_preface(data: bytes) -> int | None:
@@ -128,18 +141,22 @@ def read_server_preface(data: bytes) -> int | None:
     return len(SERVER_PREFACE)
 
 
-def encode_frame_header(kind: FrameType, length: int) -> bytes:
-    """Return the header for a payload of `length` bytes."""
-    return _FRAME_HEADER.pack(length, kind)
+def encode_frame_header(frame_type: FrameType, payload_size_bytes: int) -> bytes:
+    """Return the header for a payload of `payload_size_bytes` bytes."""
+    return _FRAME_HEADER.pack(payload_size_bytes, frame_type)
 
 
 def encode_end_payload(failure: CallFailed | None) -> bytes:
     """Encode a call's final status as the payload of an END frame. A `failure` of None means success."""
     if failure is None:
         return _STATUS_HEADER.pack(StatusCode.OK, 0)
-    text = failure.message[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace")
+    encoded_error_message = failure.message[:MESSAGE_CHARACTERS_MAX].encode("utf-8", "replace")
     details = failure.details if len(failure.details) <= DETAILS_BYTES_MAX else b""
-    return _STATUS_HEADER.pack(failure.code, len(text)) + text + details
+    return (
+        _STATUS_HEADER.pack(failure.code, len(encoded_error_message))
+        + encoded_error_message
+        + details
+    )
 
 
 def encode_end_frame(failure: CallFailed | None) -> bytes:
@@ -151,12 +168,20 @@ def encode_end_frame(failure: CallFailed | None) -> bytes:
 def parse_end_payload(payload: bytes) -> CallFailed | None:
     """Return the failure in an END frame, or None for success. Raises MalformedStream."""
     try:
-        number, length = _STATUS_HEADER.unpack_from(payload)
-        code = StatusCode(number)
-        text = payload[_STATUS_HEADER.size : _STATUS_HEADER.size + length]
-        if len(text) < length:
-            raise ValueError(f"{length} bytes of text are announced, {len(text)} are there")
-        failure = CallFailed(code, text.decode("utf-8"), payload[_STATUS_HEADER.size + length :])
+        status_code_number, message_size_bytes = _STATUS_HEADER.unpack_from(payload)
+        code = StatusCode(status_code_number)
+        encoded_error_message = payload[
+            _STATUS_HEADER.size : _STATUS_HEADER.size + message_size_bytes
+        ]
+        if len(encoded_error_message) < message_size_bytes:
+            raise ValueError(
+                f"{message_size_bytes} bytes of text are announced, {len(encoded_error_message)} are there"
+            )
+        failure = CallFailed(
+            code,
+            encoded_error_message.decode("utf-8"),
+            payload[_STATUS_HEADER.size + message_size_bytes :],
+        )
     except (struct.error, ValueError) as error:
         raise MalformedStream(f"status: {error}") from error
     return None if code is StatusCode.OK else failure
@@ -185,34 +210,34 @@ class FrameReader:
             MessageTooLarge: The next message exceeds the limit.
             MalformedStream: The next frame is invalid.
         """
-        position = 0
-        end = len(data)
+        byte_index = 0
+        data_size_bytes = len(data)
         if self._missing_bytes:
-            if end < self._missing_bytes:
+            if data_size_bytes < self._missing_bytes:
                 self._buffer_chunk(data)
                 return
-            position = self._missing_bytes
-            self._payload_chunks.append(memoryview(data)[:position])
+            byte_index = self._missing_bytes
+            self._payload_chunks.append(memoryview(data)[:byte_index])
             payload = b"".join(self._payload_chunks)
             self._payload_chunks = []
             self._missing_bytes = 0
             yield self._kind, payload
         elif self._partial_header:
             data = self._partial_header + data
-            end = len(data)
+            data_size_bytes = len(data)
             self._partial_header = b""
-        while end - position >= _FRAME_HEADER.size:
-            length, number = _FRAME_HEADER.unpack_from(data, position)
-            kind = self._validate_frame_header(number, length)
-            position += _FRAME_HEADER.size
-            if end - position < length:
-                self._kind = kind
-                self._missing_bytes = length
-                self._buffer_chunk(memoryview(data)[position:])
+        while data_size_bytes - byte_index >= _FRAME_HEADER.size:
+            payload_size_bytes, frame_type_code = _FRAME_HEADER.unpack_from(data, byte_index)
+            frame_type = self._validate_frame_header(frame_type_code, payload_size_bytes)
+            byte_index += _FRAME_HEADER.size
+            if data_size_bytes - byte_index < payload_size_bytes:
+                self._kind = frame_type
+                self._missing_bytes = payload_size_bytes
+                self._buffer_chunk(memoryview(data)[byte_index:])
                 return
-            yield kind, data[position : position + length]
-            position += length
-        self._partial_header = data[position:]
+            yield frame_type, data[byte_index : byte_index + payload_size_bytes]
+            byte_index += payload_size_bytes
+        self._partial_header = data[byte_index:]
 
     def _buffer_chunk(self, data: bytes | memoryview) -> None:
         self._missing_bytes -= len(data)
@@ -223,14 +248,16 @@ class FrameReader:
         else:
             self._payload_chunks.append(bytearray(data))
 
-    def _validate_frame_header(self, number: int, length: int) -> FrameType:
-        match number:
+    def _validate_frame_header(self, frame_type_code: int, payload_size_bytes: int) -> FrameType:
+        match frame_type_code:
             case FrameType.MESSAGE:
-                if length > self._message_bytes_max:
-                    raise MessageTooLarge(length, self._message_bytes_max)
+                if payload_size_bytes > self._message_bytes_max:
+                    raise MessageTooLarge(payload_size_bytes, self._message_bytes_max)
                 return FrameType.MESSAGE
-            case FrameType.HALF_CLOSE if length == 0:
+            case FrameType.HALF_CLOSE if payload_size_bytes == 0:
                 return FrameType.HALF_CLOSE
-            case FrameType.END if length <= _END_BYTES_MAX:
+            case FrameType.END if payload_size_bytes <= _END_FRAME_PAYLOAD_BYTES_MAX:
                 return FrameType.END
-        raise MalformedStream(f"a frame of type {number} with {length} bytes is not known")
+        raise MalformedStream(
+            f"a frame of type {frame_type_code} with {payload_size_bytes} bytes is not known"
+        )

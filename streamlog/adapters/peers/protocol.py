@@ -30,14 +30,22 @@ from streamlog.adapters.peers.frames import (
 from streamlog.adapters.tcp.keepalive import enable_keepalive
 
 UNREAD_BYTES_MAX: Final = 1 << 20
-"""Reading pauses when unread messages exceed this size. One more read may add to it."""
+"""The total size of unread messages above which the connection stops reading from its socket.
+
+The limit can be exceeded by one more read.
+"""
 UNREAD_MESSAGES_MAX: Final = 1_000
 UNSENT_BYTES_HIGH: Final = 512 << 10
-"""`send` waits when more than this has not reached the kernel. One more message may add to it."""
+"""The size of the transport's write buffer above which `send` waits.
+
+The limit can be exceeded by one more message.
+"""
 UNSENT_BYTES_LOW: Final = 128 << 10
-"""A waiting `send` continues when no more than this is left."""
+"""The size to which the transport's write buffer must drain before a waiting `send` continues."""
 _JOIN_BELOW_BYTES: Final = 16 << 10
-"""A smaller message is joined to its header. A larger one is written separately, to avoid a copy.
+"""The size below which a message and its frame header are concatenated into one write.
+
+A larger message is written separately, to avoid a copy.
 """
 _KEEPALIVE_IDLE_S: Final = 10
 _TCP_USER_TIMEOUT_MS: Final = 60_000
@@ -141,27 +149,29 @@ class PeerConnection(asyncio.Protocol):
         self._write_message_frame(message)
         return True
 
-    async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
-        """Pass each received message to `take` until `take` returns a result, and return that result.
+    async def receive_each(self, on_message: Callable[[bytes], T | None]) -> T | None:
+        """Pass each received message to `on_message` until `on_message` returns a result, and return that result.
 
-        When no messages are queued, this task sleeps, and `data_received` calls `take` directly.
+        When no messages are queued, this task sleeps, and `data_received` calls `on_message` directly.
         """
         while True:
             if self._unread_messages or self._failure is not None or self._peer_finished_sending:
                 if (message := await self.receive()) is None:
                     return None
-                result = take(message)
+                result = on_message(message)
             else:
                 invariant(self._receive_waiter is None, "two receivers on one stream")
                 self._receive_waiter = self._loop.create_future()
-                taker = self._waiting_receiver = _WaitingReceiver(take, self._receive_waiter)
+                waiting_receiver = self._waiting_receiver = _WaitingReceiver(
+                    on_message, self._receive_waiter
+                )
                 try:
                     await self._receive_waiter
                 finally:
                     self._receive_waiter = self._waiting_receiver = None
-                if taker.error is not None:
-                    raise taker.error
-                result = taker.result
+                if waiting_receiver.error is not None:
+                    raise waiting_receiver.error
+                result = waiting_receiver.result
             if result is not None:
                 return result
 
@@ -193,9 +203,9 @@ class PeerConnection(asyncio.Protocol):
         self._transport = cast("asyncio.Transport", transport)
         self._transport.set_write_buffer_limits(UNSENT_BYTES_HIGH, UNSENT_BYTES_LOW)
         _set_socket_options(transport.get_extra_info("socket"))
-        if name := transport.get_extra_info("peername"):
-            self._host = name[0]
-            self.peer = f"direct:{name[0]}:{name[1]}"
+        if peer_address := transport.get_extra_info("peername"):
+            self._host = peer_address[0]
+            self.peer = f"direct:{peer_address[0]}:{peer_address[1]}"
 
     def data_received(self, data: bytes) -> None:
         if self._is_discarding_input:
@@ -209,10 +219,10 @@ class PeerConnection(asyncio.Protocol):
                     return
                 data = self._partial_preface[preface_size_bytes:]
                 self._partial_preface = None
-            for kind, payload in self._frame_reader.feed(data):
+            for frame_type, payload in self._frame_reader.feed(data):
                 if self._is_discarding_input:
                     return
-                self._handle_frame(kind, payload)
+                self._handle_frame(frame_type, payload)
         except MalformedStream as error:
             self._on_malformed_stream(error)
         is_buffer_full = self._has_more_unread_than(UNREAD_BYTES_MAX, UNREAD_MESSAGES_MAX)
@@ -249,7 +259,7 @@ class PeerConnection(asyncio.Protocol):
         """
         raise NotImplementedError
 
-    def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
+    def _handle_control_frame(self, frame_type: FrameType, payload: bytes) -> None:
         """Handle a frame other than MESSAGE. Raises MalformedStream."""
         raise NotImplementedError
 
@@ -272,18 +282,20 @@ class PeerConnection(asyncio.Protocol):
             self._transport.write(header)
             self._transport.write(message)
 
-    def _handle_frame(self, kind: FrameType, payload: bytes) -> None:
-        if kind is not FrameType.MESSAGE:
-            self._handle_control_frame(kind, payload)
+    def _handle_frame(self, frame_type: FrameType, payload: bytes) -> None:
+        if frame_type is not FrameType.MESSAGE:
+            self._handle_control_frame(frame_type, payload)
         elif self._peer_finished_sending:
             raise MalformedStream("a message after the last one")
-        elif (taker := self._waiting_receiver) is not None and not taker.wakeup.done():
+        elif (
+            waiting_receiver := self._waiting_receiver
+        ) is not None and not waiting_receiver.wakeup.done():
             try:
-                taker.result = taker.take(payload)
+                waiting_receiver.result = waiting_receiver.take(payload)
             except Exception as error:  # `receive_each` raises it.
-                taker.error = error
-            if taker.result is not None or taker.error is not None:
-                _wake(taker.wakeup)
+                waiting_receiver.error = error
+            if waiting_receiver.result is not None or waiting_receiver.error is not None:
+                _wake(waiting_receiver.wakeup)
         else:
             self._unread_messages.append(payload)
             self._unread_bytes += len(payload)

@@ -26,11 +26,17 @@ from streamlog.adapters.peers.frames import MalformedStream, parse_end_payload
 
 UNARY_CALLS_METHOD: Final = "/streamlog.peers/UnaryCalls"
 IDLE_CONNECTIONS_MAX: Final = 4
-"""A channel keeps at most this many idle connections."""
+"""The most idle connections to one other node that are kept open for reuse."""
 REUSE_LIFETIME_MS: Final = 60_000
-"""How long after its opening a connection may be reused. A new one resolves the host again."""
+"""How long after it was opened a connection to another node may be reused for further calls.
+
+The time is limited because only a new connection resolves the host name again.
+"""
 ACCEPT_TIMEOUT_MS: Final = 500
-"""An idle connection counts as broken if the server does not accept a call within this time."""
+"""How long a caller waits for the other node to accept a call on a reused connection.
+
+After this time the connection counts as broken.
+"""
 
 
 async def begin_call(connection: ClientConnection, method: str) -> None:
@@ -74,10 +80,10 @@ class IdleConnectionPool:
         Too old means open for REUSE_LIFETIME_MS or longer.
         """
         loop = asyncio.get_running_loop()
-        until_s = connection.opened_at_s + REUSE_LIFETIME_MS / 1_000
-        if len(self._expiry_timers) < IDLE_CONNECTIONS_MAX and loop.time() < until_s:
+        expires_at_s = connection.opened_at_s + REUSE_LIFETIME_MS / 1_000
+        if len(self._expiry_timers) < IDLE_CONNECTIONS_MAX and loop.time() < expires_at_s:
             self._expiry_timers[connection] = loop.call_at(
-                until_s, self._close_connection, connection
+                expires_at_s, self._close_connection, connection
             )
         else:
             connection.close_idle()

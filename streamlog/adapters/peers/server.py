@@ -53,14 +53,20 @@ from streamlog.adapters.tls.certificates import PeerTls
 from streamlog.model.log_limit import LogRateLimiter
 
 STREAMS_MAX: Final = 1_000
-"""The most connections per listener, including those without a preface. Further ones are refused.
+"""The most connections from other nodes that one listener accepts. Further ones are refused.
+
+Connections that have not yet named their method count too.
 """
 PREFACE_TIMEOUT_MS: Final = 2_000
 LINGER_MS: Final = 5_000
-"""How long an ended call waits for its client to close. It is extended while data is still leaving.
+"""How long the server waits for the calling node to close the connection after the call has ended.
+
+The wait is extended as long as buffered output is still being sent.
 """
 IDLE_TIMEOUT_MS: Final = 2 * REUSE_LIFETIME_MS
-"""A connection is ended if it waits this long for its next unary call. Its client closes it sooner.
+"""How long the server waits for the next unary call on a reusable connection before it ends it.
+
+The calling node normally closes the connection sooner.
 """
 PEER_LISTENER_NAME: Final = "nodes"
 _CLOSE_TIMEOUT_MS: Final = 200
@@ -82,7 +88,7 @@ class ServerConnection(PeerConnection):
         self._listener = listener
         self._tls = tls
         self._node_id: int | None = None
-        """The id in the caller's certificate."""
+        """The node id in the caller's TLS certificate, or None if the connection uses clear text."""
         self._timer: asyncio.TimerHandle | None = None
         self._is_ending = False
         self._is_idle = False
@@ -90,7 +96,7 @@ class ServerConnection(PeerConnection):
         self.handler_task: asyncio.Task[None] | None = None
         """The task that runs the handler."""
         self.call: IncomingCall
-        """The description of the call, which is set once the preface has arrived."""
+        """The call's method, principal and peer address. It is set once the caller has named the method."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         super().connection_made(transport)
@@ -156,9 +162,9 @@ class ServerConnection(PeerConnection):
             self.handler_task = self._loop.create_task(self._run_handler(handler))
         return preface_size_bytes
 
-    def _handle_control_frame(self, kind: FrameType, payload: bytes) -> None:
-        if kind is not FrameType.HALF_CLOSE or self._peer_finished_sending:
-            raise MalformedStream(f"an unexpected frame of type {kind.name}")
+    def _handle_control_frame(self, frame_type: FrameType, payload: bytes) -> None:
+        if frame_type is not FrameType.HALF_CLOSE or self._peer_finished_sending:
+            raise MalformedStream(f"an unexpected frame of type {frame_type.name}")
         self._peer_finished_sending = True
         self._wake_sender_and_receiver()
 
@@ -228,12 +234,16 @@ class ServerConnection(PeerConnection):
         self._is_idle = True
         try:
             async with asyncio.timeout(IDLE_TIMEOUT_MS / 1_000):
-                name = await self.receive()
+                encoded_method = await self.receive()
         except TimeoutError:
             return None
         finally:
             self._is_idle = False
-        return None if name is None else name[:METHOD_BYTES_MAX].decode("ascii", "replace")
+        return (
+            None
+            if encoded_method is None
+            else encoded_method[:METHOD_BYTES_MAX].decode("ascii", "replace")
+        )
 
     def _log_internal_error(self, error: BaseException) -> CallFailed:
         method = self.call.method
@@ -249,7 +259,7 @@ class ServerConnection(PeerConnection):
         if self.handler_task is not None and not self.handler_task.done():
             self.handler_task.cancel()
 
-    def _end_call(self, answer: CallFailed | None) -> None:
+    def _end_call(self, failure: CallFailed | None) -> None:
         """Send the final status, and then wait for the client to close."""
         if self._is_ending:
             return
@@ -257,22 +267,24 @@ class ServerConnection(PeerConnection):
         self._is_ending = self._closed_for_sending = True
         self._stop_timer()
         self._discard_input()
-        self._transport.write(encode_end_frame(answer))
+        self._transport.write(encode_end_frame(failure))
         self._wake_sender_and_receiver()
         self._resume_reading()
         self._start_linger_timer()
 
     def _start_linger_timer(self) -> None:
         assert self._transport is not None
-        unsent = self._transport.get_write_buffer_size()
-        self._timer = self._loop.call_later(LINGER_MS / 1_000, self._on_linger_timeout, unsent)
+        unsent_bytes = self._transport.get_write_buffer_size()
+        self._timer = self._loop.call_later(
+            LINGER_MS / 1_000, self._on_linger_timeout, unsent_bytes
+        )
 
-    def _on_linger_timeout(self, unsent_before: int) -> None:
+    def _on_linger_timeout(self, previous_unsent_bytes: int) -> None:
         assert self._transport is not None
-        unsent = self._transport.get_write_buffer_size()
-        if unsent < unsent_before:
+        unsent_bytes = self._transport.get_write_buffer_size()
+        if unsent_bytes < previous_unsent_bytes:
             self._start_linger_timer()
-        elif unsent:
+        elif unsent_bytes:
             self.abort()
         else:
             self.close_after_flush()
@@ -312,7 +324,9 @@ class PeerPortListener:
         self.acceptor = PeerAcceptor(trust, handshake_timeout_ms, partial(ServerConnection, self))
         self.log_limit = LogRateLimiter(time.monotonic)
         self.listener_id = secrets.randbits(64)
-        """A random id that callers must send, because another process may have taken over the port.
+        """A random id of this listener, which calling nodes must send when they connect.
+
+        It reveals a connection that was meant for another process, which had the same port before.
         """
         self._connections: dict[ServerConnection, None] = {}
         self._is_open = True

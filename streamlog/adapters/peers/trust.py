@@ -23,9 +23,11 @@ from streamlog.adapters.tls.certificates import NodeCertificates, PeerTls, node_
 from streamlog.model.log_limit import LogRateLimiter
 
 METHOD_FOR_REMOVED_NODES: Final = "/streamlog.cluster.v1.ClusterService/DescribeNode"
-"""The only method that a removed node may call. It is read-only, and lets the node learn to stop.
+"""The only method that a node may still call after it was removed from the cluster.
+
+The method is read-only, and lets that node find out that it was removed and must stop.
 """
-_PEM_BEGINNING: Final = b"-----BEGIN"
+_PEM_BEGIN_MARKER: Final = b"-----BEGIN"
 
 _LOG = logging.getLogger(__name__)
 
@@ -70,7 +72,7 @@ class PeerTrust:
         """
         certificate = transport.get_extra_info("peercert")
         alt_names = certificate.get("subjectAltName", ())
-        node_id = node_id_in_uris(name for kind, name in alt_names if kind == "URI")
+        node_id = node_id_in_uris(name for name_type, name in alt_names if name_type == "URI")
         if node_id is None:
             subject = ", ".join(
                 "=".join(attribute)
@@ -126,5 +128,5 @@ class PeerTrust:
         self.check_not_removed(verified_peer.node_id)
         if time.time() * 1_000 > verified_peer.expires_at_ms:
             raise CertificateRefused("a certificate of the connection has expired")
-        if not all(ca in self.tls.ca for ca in verified_peer.tls.ca.split(_PEM_BEGINNING)):
+        if not all(ca in self.tls.ca for ca in verified_peer.tls.ca.split(_PEM_BEGIN_MARKER)):
             raise CertificateRefused("a CA was removed from peer.ca.file after the handshake")

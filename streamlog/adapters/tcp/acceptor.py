@@ -31,14 +31,17 @@ from streamlog.serving.turns import oldest_client_of_busiest_address
 
 HANDSHAKES_MAX: Final = 256
 HANDSHAKES_PER_ADDRESS_MAX: Final = 128
-_ACCEPTS_PER_TURN: Final = 8
-"""The most connections accepted per turn of the loop. Each handshake takes about a millisecond."""
+_ACCEPTS_PER_LOOP_ITERATION: Final = 8
+"""The most connections accepted per iteration of the event loop. A handshake takes about 1 ms."""
 _ACCEPT_PAUSE_S: Final = 0.1
 TLS_HANDSHAKE_FIRST_BYTE: Final = b"\x16"
 """The first byte of a TLS handshake (RFC 8446 §5.1)."""
 _BACKLOG: Final = 16_384
-"""The kernel lowers this to net.core.somaxconn."""
-_PORT_ATTEMPTS: Final = 16
+"""The `listen` backlog: how many connections may wait to be accepted.
+
+The kernel lowers this to net.core.somaxconn.
+"""
+_FREE_PORT_BIND_ATTEMPTS: Final = 16
 
 _HUNG_UP_REASON: Final = (
     "it hung up in the handshake; it may not trust this node's CA, or have timed out"
@@ -79,17 +82,17 @@ class Acceptor(ABC):
             raise OSError(errno.EADDRNOTAVAIL, str(error.strerror), address) from error
         except OSError as error:
             raise OSError(error.errno, error.strerror, address) from error
-        for bound in self._listening_sockets:
-            self._start_accepting(bound)
+        for listening_socket in self._listening_sockets:
+            self._start_accepting(listening_socket)
         return int(self._listening_sockets[0].getsockname()[1])
 
     async def close(self) -> None:
         """Release the port, and cancel the handshakes in progress."""
         sockets = self._listening_sockets
         self._listening_sockets = []
-        for bound in sockets:
-            self._loop.remove_reader(bound.fileno())
-            bound.close()
+        for listening_socket in sockets:
+            self._loop.remove_reader(listening_socket.fileno())
+            listening_socket.close()
         for task in self._tasks:
             task.cancel()
         if self._tasks:
@@ -112,12 +115,14 @@ class Acceptor(ABC):
         To refuse the connection, return without detaching the socket. It is then closed.
         """
 
-    def _start_accepting(self, bound: socket.socket) -> None:
-        if bound in self._listening_sockets:
-            self._loop.add_reader(bound.fileno(), self._accept_waiting_sockets, bound)
+    def _start_accepting(self, listening_socket: socket.socket) -> None:
+        if listening_socket in self._listening_sockets:
+            self._loop.add_reader(
+                listening_socket.fileno(), self._accept_waiting_sockets, listening_socket
+            )
 
     def _accept_waiting_sockets(self, listening_socket: socket.socket) -> None:
-        for _ in range(_ACCEPTS_PER_TURN):
+        for _ in range(_ACCEPTS_PER_LOOP_ITERATION):
             try:
                 client_socket, (host, port, *_) = listening_socket.accept()
             except (BlockingIOError, ConnectionError):
@@ -259,9 +264,9 @@ async def _bind_all_addresses(host: str, port: int) -> list[socket.socket]:
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
     bind_targets = list(
-        dict.fromkeys((family, target) for family, _, _, _, target in address_infos)
+        dict.fromkeys((family, socket_address) for family, _, _, _, socket_address in address_infos)
     )
-    for attempt in range(_PORT_ATTEMPTS):
+    for attempt in range(_FREE_PORT_BIND_ATTEMPTS):
         sockets: list[socket.socket] = []
         try:
             for family, target in bind_targets:
@@ -272,22 +277,24 @@ async def _bind_all_addresses(host: str, port: int) -> list[socket.socket]:
             for opened_socket in sockets:
                 opened_socket.close()
             # The port that the system chose for one address may be taken on another.
-            if port or error.errno != errno.EADDRINUSE or attempt == _PORT_ATTEMPTS - 1:
+            if port or error.errno != errno.EADDRINUSE or attempt == _FREE_PORT_BIND_ATTEMPTS - 1:
                 raise
     raise AssertionError("the last attempt returns or raises")
 
 
-def _listening_socket(family: int, target: tuple[object, ...]) -> socket.socket:
-    bound = socket.socket(family, socket.SOCK_STREAM)
+def _listening_socket(family: int, socket_address: tuple[object, ...]) -> socket.socket:
+    listening_socket = socket.socket(family, socket.SOCK_STREAM)
     try:
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listening_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         if family == socket.AF_INET6:
             # As in gRPC, the IPv6 wildcard also accepts IPv4.
-            bound.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(target[0] != "::"))
-        bound.setblocking(False)
-        bound.bind(target)
-        bound.listen(_BACKLOG)
+            listening_socket.setsockopt(
+                socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, int(socket_address[0] != "::")
+            )
+        listening_socket.setblocking(False)
+        listening_socket.bind(socket_address)
+        listening_socket.listen(_BACKLOG)
     except BaseException:
-        bound.close()
+        listening_socket.close()
         raise
-    return bound
+    return listening_socket

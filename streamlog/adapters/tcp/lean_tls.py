@@ -17,7 +17,7 @@ from typing import Any, Final
 
 RECORD_BYTES: Final = 16 << 10
 """The size of the largest TLS record. A read of this size leaves no decrypted bytes in OpenSSL."""
-RECORDS_PER_TURN: Final = 128
+TLS_RECORDS_PER_READ_EVENT: Final = 128
 BYTES_PER_TURN: Final = 64 << 10
 
 _LOG = logging.getLogger(__name__)
@@ -38,19 +38,19 @@ async def accept_tls(
                 tls_socket.do_handshake()
                 return _LeanTlsTransport(tls_socket, protocol)
             except ssl.SSLWantReadError:
-                watch = loop.add_reader
-                unwatch = loop.remove_reader
+                add_io_callback = loop.add_reader
+                remove_io_callback = loop.remove_reader
             except ssl.SSLWantWriteError:
-                watch = loop.add_writer
-                unwatch = loop.remove_writer
+                add_io_callback = loop.add_writer
+                remove_io_callback = loop.remove_writer
             except ssl.SSLEOFError:
                 raise ConnectionAbortedError from None
             ready_event = asyncio.Event()
-            watch(tls_socket.fileno(), ready_event.set)
+            add_io_callback(tls_socket.fileno(), ready_event.set)
             try:
                 await ready_event.wait()
             finally:
-                unwatch(tls_socket.fileno())
+                remove_io_callback(tls_socket.fileno())
     except BaseException:
         tls_socket.close()
         raise
@@ -124,27 +124,27 @@ class _LeanTlsTransport(asyncio.Transport):
 
     def _on_readable(self) -> None:
         data = bytearray()
-        end = None
+        end_connection = None
         try:
-            for _ in range(RECORDS_PER_TURN):
-                if not (record := self._socket.read(RECORD_BYTES)):
-                    end = self.close
+            for _ in range(TLS_RECORDS_PER_READ_EVENT):
+                if not (tls_record := self._socket.read(RECORD_BYTES)):
+                    end_connection = self.close
                     break
-                data += record
+                data += tls_record
                 if len(data) >= BYTES_PER_TURN:
                     break
         except ssl.SSLWantReadError:
             pass
         except OSError:
-            end = self.abort
+            end_connection = self.abort
         try:
             if data:
                 self._protocol.data_received(bytes(data))
         except Exception:  # As in the event loop's transports, this ends only the connection.
             _LOG.exception("defect")
-            end = self.abort
-        if end is not None:
-            end()
+            end_connection = self.abort
+        if end_connection is not None:
+            end_connection()
 
     def _flush_write_buffer(self) -> bool:
         """Send as much as the socket takes, and return whether that was everything."""

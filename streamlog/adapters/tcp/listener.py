@@ -206,7 +206,7 @@ class TcpListener(Acceptor):
         task = self._connection_tasks.start(stream.serve(handler), peer)
         assert task is not None  # `close` ends the handshakes first.
         self._connections_by_host[host] += 1
-        self._pool.open_by_listener[self._listener_config.name] += 1
+        self._pool.connection_counts_by_listener[self._listener_config.name] += 1
         task.add_done_callback(partial(self._on_connection_ended, transport, stream, host))
         if self._needs_login and stream.received_bytes > ORDINARY_LOGIN_BYTES_MAX:
             self._track_oversized_login(host, stream)
@@ -245,8 +245,12 @@ class TcpListener(Acceptor):
                 host,
                 f"the listeners have used up their {self._pool.size} connections (open.connections)",
             )
-        elif (count := self._connections_by_host[host]) >= self._connections_per_address_max:
-            self.log_refusal(host, f"it has {count} connections (open.connections.per.address)")
+        elif (
+            connection_count := self._connections_by_host[host]
+        ) >= self._connections_per_address_max:
+            self.log_refusal(
+                host, f"it has {connection_count} connections (open.connections.per.address)"
+            )
         else:
             return True
         return False
@@ -256,7 +260,7 @@ class TcpListener(Acceptor):
     ) -> None:
         stream.on_oversized_login = None
         self._pool.oversized_logins.pop(stream, None)
-        self._pool.open_by_listener[self._listener_config.name] -= 1
+        self._pool.connection_counts_by_listener[self._listener_config.name] -= 1
         transport.abort()
         self._connections_by_host[host] -= 1
         if not self._connections_by_host[host]:
@@ -274,8 +278,10 @@ def _make_websocket_factory(listener: ListenerConfig, config: NodeConfig) -> par
 def _certificate_principal(transport: asyncio.Transport) -> Principal:
     """Return the user that the client's certificate names."""
     subject = (transport.get_extra_info("peercert") or {}).get("subject", ())
-    names = [value for part in subject for key, value in part if key == "commonName"]
-    return Principal(PrincipalKind.USER, names[0]) if names else ANONYMOUS
+    common_names = [
+        value for name_component in subject for key, value in name_component if key == "commonName"
+    ]
+    return Principal(PrincipalKind.USER, common_names[0]) if common_names else ANONYMOUS
 
 
 def _grpc_peer_name(host: str) -> str:

@@ -15,24 +15,28 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.model.shares import SharedLimit, limit_for_hard_maximum
 from streamlog.serving.turns import PerAddressSemaphore
 
-GRPC_DIVISOR: Final = 4
-"""On a node that serves MQTT, the gRPC listeners get at most its connection limit divided by this."""
-RESERVE_DIVISOR: Final = 10
-"""The pool's size divided by this is a reserve that its listeners split equally.
+GRPC_CONNECTION_SHARE_DIVISOR: Final = 4
+"""The divisor that limits gRPC's share of connections on a node that serves MQTT.
 
-The reserve ensures that one busy listener cannot shut the others out.
+All gRPC listeners together get at most the node's connection limit divided by this number.
+"""
+RESERVE_DIVISOR: Final = 10
+"""The divisor that determines how many of the shared pool's connections are reserved for listeners.
+
+The pool's size divided by this number is split equally among the listeners that use the pool, so
+that one busy listener cannot shut the others out.
 """
 PENDING_HANDSHAKES_MAX: Final = 16_384
 """The most accepted sockets whose handshake has not ended. While it waits, each needs only a task."""
 PENDING_HANDSHAKES_MIN: Final = 16
 TLS_HANDSHAKES_MAX: Final = 512
 TLS_HANDSHAKES_PER_ADDRESS_MAX: Final = 128
-TLS_STARTS_PER_TURN: Final = 4
-"""The most handshakes that begin in one turn of the event loop, which Raft needs too."""
+TLS_STARTS_PER_LOOP_ITERATION: Final = 4
+"""The most TLS handshakes that begin in one iteration of the event loop, so Raft is not delayed."""
 LARGE_BEFORE_LOGIN_MAX: Final = 1_000
-"""The most connections that may have sent more than an ordinary login's bytes without logging in.
+"""The most connections at a time that have sent unusually many bytes without having logged in.
 
-`streams.ORDINARY_LOGIN_BYTES_MAX` is that number of bytes.
+Unusually many means more than `streams.ORDINARY_LOGIN_BYTES_MAX`.
 """
 
 
@@ -49,44 +53,57 @@ class ConnectionLimitPool:
     def __init__(self, config: NodeConfig, connections_max: int) -> None:
         """Divide the node's limit `connections_max` between its gRPC listeners and this shared pool."""
         apis = [listener.api for listener in config.client_listeners]
-        share_count = max(len(apis), GRPC_DIVISOR * apis.count(GRPC) if MQTT in apis else 0)
+        share_count = max(
+            len(apis), GRPC_CONNECTION_SHARE_DIVISOR * apis.count(GRPC) if MQTT in apis else 0
+        )
         self.grpc_connections_max = max(1, connections_max // share_count)
         """The most connections of each gRPC listener."""
         self.size = connections_max - self.grpc_connections_max * apis.count(GRPC)
-        self.open_by_listener = {
+        self.connection_counts_by_listener = {
             listener.name: 0 for listener in config.listeners if listener.api != GRPC
         }
         """The number of connections of each listener."""
         self._reserved_per_listener = self.size // (
-            RESERVE_DIVISOR * max(1, len(self.open_by_listener))
+            RESERVE_DIVISOR * max(1, len(self.connection_counts_by_listener))
         )
         self.user_connection_limit = SharedLimit(limit_for_hard_maximum(self.size))
         self.pending_handshakes: dict[asyncio.Task[None], str] = {}
         """The client's host for each socket whose handshake has not ended, oldest first."""
         self.oversized_logins: dict[SocketStream, str] = {}
-        """The client's host for each connection that has sent much without a login, oldest first."""
+        """The client's host for each connection that sent unusually many bytes before its login, oldest first.
+
+        Unusually many means more than `streams.ORDINARY_LOGIN_BYTES_MAX`.
+        """
         self.tls_handshake_slots = PerAddressSemaphore(
             TLS_HANDSHAKES_MAX, TLS_HANDSHAKES_PER_ADDRESS_MAX
         )
-        self.tls_start_semaphore = asyncio.Semaphore(TLS_STARTS_PER_TURN)
+        self.tls_start_semaphore = asyncio.Semaphore(TLS_STARTS_PER_LOOP_ITERATION)
 
-    def has_room(self, listener: str) -> bool:
+    def has_room(self, listener_name: str) -> bool:
         """Return whether the listener may have one more connection."""
-        return self.open_by_listener[listener] < self._connection_limit_of(listener)
+        return self.connection_counts_by_listener[listener_name] < self._connection_limit_of(
+            listener_name
+        )
 
     def busiest_listener_usage(self) -> ListenerUsage:
         """Return the usage of the listener that has the most connections."""
         if (
-            name := max(self.open_by_listener, key=self.open_by_listener.__getitem__, default=None)
+            name := max(
+                self.connection_counts_by_listener,
+                key=self.connection_counts_by_listener.__getitem__,
+                default=None,
+            )
         ) is None:
             return ListenerUsage(connections=0, limit=1)
-        return ListenerUsage(self.open_by_listener[name], max(1, self._connection_limit_of(name)))
+        return ListenerUsage(
+            self.connection_counts_by_listener[name], max(1, self._connection_limit_of(name))
+        )
 
-    def _connection_limit_of(self, listener: str) -> int:
+    def _connection_limit_of(self, listener_name: str) -> int:
         other_listener_counts = (
             max(count, self._reserved_per_listener)
-            for name, count in self.open_by_listener.items()
-            if name != listener
+            for name, count in self.connection_counts_by_listener.items()
+            if name != listener_name
         )
         return self.size - sum(other_listener_counts)
 
@@ -98,5 +115,7 @@ class ConnectionLimitPool:
         """
         return min(
             PENDING_HANDSHAKES_MAX,
-            max(PENDING_HANDSHAKES_MIN, self.size - sum(self.open_by_listener.values())),
+            max(
+                PENDING_HANDSHAKES_MIN, self.size - sum(self.connection_counts_by_listener.values())
+            ),
         )

@@ -17,14 +17,22 @@ from streamlog.model.shares import SharedLimit
 
 READ_AHEAD_BYTES: Final = 64 << 10
 ORDINARY_LOGIN_BYTES_MAX: Final = 4 << 10
-"""The most bytes that an ordinary login needs. Connections that send more before it are limited."""
+"""The most bytes that a client normally sends before it has logged in.
+
+A node allows only a limited number of connections that send more than this without a login.
+"""
 LINGER_S: Final = 5.0
-"""How long to continue after one side has closed, to handle earlier requests (acks=0) or to send
+"""How long a connection's handler or socket may continue after the other of the two has ended.
+
+This gives the handler time for requests that arrived earlier (acks=0), and the socket time to send
 the last response.
 """
 _LENGTH_PREFIX_BYTES: Final = 4
 _JOIN_BELOW_BYTES: Final = 256 << 10
-"""A larger message is not joined to its length, because the copy costs more than a system call."""
+"""The size below which a message and its length prefix are concatenated into one write.
+
+A larger message is written separately, because the copy would cost more than a system call.
+"""
 
 
 class SocketStream(asyncio.Protocol):
@@ -54,7 +62,7 @@ class SocketStream(asyncio.Protocol):
 
     call: IncomingCall
     user_shares: SharedLimit
-    """The node's connections, by user."""
+    """The node's limit on client connections, which is divided among the users who have logged in."""
 
     def __init__(self) -> None:
         self.buffer = bytearray()
@@ -72,7 +80,10 @@ class SocketStream(asyncio.Protocol):
         self.on_writable: Callable[[], None] | None = None
         self.on_input: Callable[[], None] | None = None
         self.on_proxy_header: Callable[[], None] | None = None
-        """A callback for input that begins with a PROXY header, which also ends the connection."""
+        """A callback that runs if the client's first bytes are an unexpected PROXY protocol header.
+
+        The connection is then aborted.
+        """
         self.on_oversized_login: Callable[[SocketStream], None] | None = None
         """A callback that runs once if over ORDINARY_LOGIN_BYTES_MAX arrive before the client logs in."""
         self._handler_timeout: asyncio.Timeout | None = None
@@ -151,18 +162,18 @@ class SocketStream(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self.on_proxy_header is not None:
-            refuse = self.on_proxy_header
+            on_proxy_header = self.on_proxy_header
             self.on_proxy_header = None
             if has_proxy_signature(data):
-                refuse()
+                on_proxy_header()
                 self._transport.abort()
                 return
         self.buffer += data
         self.received_bytes += len(data)
         if self.on_oversized_login is not None and self.received_bytes > ORDINARY_LOGIN_BYTES_MAX:
-            on_large = self.on_oversized_login
+            on_oversized_login = self.on_oversized_login
             self.on_oversized_login = None
-            on_large(self)
+            on_oversized_login(self)
         if self.on_input is not None:
             self.on_input()
         if len(self.buffer) >= self._wanted_bytes:
@@ -198,24 +209,28 @@ class LengthPrefixedStream(SocketStream):
         buffer = self.buffer
         if not await self.fill(_LENGTH_PREFIX_BYTES):
             return None
-        size = int.from_bytes(buffer[:_LENGTH_PREFIX_BYTES])
-        stop = _LENGTH_PREFIX_BYTES + min(size, count)
-        if len(buffer) < stop and not await self.fill(stop):
+        frame_size_bytes = int.from_bytes(buffer[:_LENGTH_PREFIX_BYTES])
+        peek_end_index = _LENGTH_PREFIX_BYTES + min(frame_size_bytes, count)
+        if len(buffer) < peek_end_index and not await self.fill(peek_end_index):
             return None
-        return size, bytes(buffer[_LENGTH_PREFIX_BYTES:stop])
+        return frame_size_bytes, bytes(buffer[_LENGTH_PREFIX_BYTES:peek_end_index])
 
     async def receive(self) -> bytes:
-        stop = _LENGTH_PREFIX_BYTES + int.from_bytes(self.buffer[:_LENGTH_PREFIX_BYTES])
-        if len(self.buffer) < stop and not await self.fill(stop):
+        frame_end_index = _LENGTH_PREFIX_BYTES + int.from_bytes(self.buffer[:_LENGTH_PREFIX_BYTES])
+        if len(self.buffer) < frame_end_index and not await self.fill(frame_end_index):
             raise CallFailed(StatusCode.CANCELLED, "the client is gone")
-        frame = bytes(memoryview(self.buffer)[_LENGTH_PREFIX_BYTES:stop])
-        del self.buffer[:stop]
+        frame = bytes(memoryview(self.buffer)[_LENGTH_PREFIX_BYTES:frame_end_index])
+        del self.buffer[:frame_end_index]
         self._wanted_bytes = 0
         return frame
 
     async def send(self, message: bytes) -> None:
-        length = len(message).to_bytes(_LENGTH_PREFIX_BYTES)
-        for part in (length + message,) if len(message) < _JOIN_BELOW_BYTES else (length, message):
+        length_prefix = len(message).to_bytes(_LENGTH_PREFIX_BYTES)
+        for part in (
+            (length_prefix + message,)
+            if len(message) < _JOIN_BELOW_BYTES
+            else (length_prefix, message)
+        ):
             if self._transport.is_closing():
                 return
             self._transport.write(part)

@@ -23,7 +23,10 @@ from wsproto.frame_protocol import CloseReason
 from streamlog.adapters.tcp.websocket_upgrade import UpgradeRefused, WebSocketUpgrader
 
 FRAMES_PER_TURN: Final = 128
-"""The most frames that a connection decodes before others get their turn. One read can have 40,000."""
+"""The most WebSocket frames that one connection decodes before it yields to the event loop.
+
+A single read from the socket can hold 40,000 frames.
+"""
 
 
 class WebSocket(asyncio.Protocol, asyncio.Transport):
@@ -76,7 +79,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def connection_lost(self, exc: Exception | None) -> None:
         self._is_connection_lost = True
         if not self._has_undecoded_frames:  # Otherwise the stream first gets what has arrived.
-            self._end_inner_protocol()
+            self._notify_stream_of_close()
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
         message: Event = BytesMessage(payload := bytes(data))
@@ -130,7 +133,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         if self._has_undecoded_frames:
             self._loop.call_soon(self._decode_frames)
         elif self._is_connection_lost:
-            self._end_inner_protocol()
+            self._notify_stream_of_close()
         self._pause_or_resume_reading()
 
     def _handle_event(self, event: Event) -> None:
@@ -152,7 +155,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
                 )  # This is how wsproto reports a fault.
             case CloseConnection():
                 self._send_close_frame(event.response())
-                self._end_inner_protocol()
+                self._notify_stream_of_close()
 
     def _answer_ping(self) -> None:
         if self._unanswered_ping is not None and self._is_writable:
@@ -173,15 +176,15 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
     def _close_for_invalid_frame(self, code: int, reason: str) -> None:
         self._log_refusal(f"it sent an invalid WebSocket frame: {reason}")
         self._send_close_frame(CloseConnection(code, reason))
-        self._end_inner_protocol()
+        self._notify_stream_of_close()
 
     def _send_close_frame(self, event: CloseConnection) -> None:
         if not self.is_closing():
             self._send_event(event)
             self._socket.close()
 
-    def _end_inner_protocol(self) -> None:
-        """Tell the inner protocol that the connection has ended, even if output is still unsent."""
+    def _notify_stream_of_close(self) -> None:
+        """Tell the wrapped byte stream that the connection has ended, even if output is still unsent."""
         if not self._has_ended:
             self._has_ended = True
             if not self.opened.done():

@@ -119,8 +119,8 @@ class WebSocketUpgrader:
                 )
                 raise UpgradeRefused(HTTPStatus.FORBIDDEN, reason)
 
-    def _is_origin_allowed(self, text: str, host: str) -> bool:
-        origin = parse_origin(text)
+    def _is_origin_allowed(self, origin_header: str, host_header: str) -> bool:
+        origin = parse_origin(origin_header)
         is_local = origin is not None and is_loopback(origin.host)
         if (self._allows_any_origin or is_local) and not self._protocol.is_mutual:
             return True
@@ -128,6 +128,11 @@ class WebSocketUpgrader:
             return False
         if origin in self._allowed_origins:
             return True
-        target = parse_origin(f"{self._protocol.scheme}://{host}")
-        is_own = target is not None and (origin.host, origin.port) == (target.host, target.port)
-        return is_own and (self._has_tls_or_logins or is_allowed_host_header(host, (self._host,)))
+        requested_origin = parse_origin(f"{self._protocol.scheme}://{host_header}")
+        is_same_origin = requested_origin is not None and (origin.host, origin.port) == (
+            requested_origin.host,
+            requested_origin.port,
+        )
+        return is_same_origin and (
+            self._has_tls_or_logins or is_allowed_host_header(host_header, (self._host,))
+        )

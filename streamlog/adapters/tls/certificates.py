@@ -43,8 +43,10 @@ LOG_REMINDER_INTERVAL_S: Final = 3_600.0
 """The time between two log lines about the same problem."""
 RENEW_BEFORE_MS: Final = 30 * 86_400_000
 RENEW_LIFETIME_DIVISOR: Final = 5
-"""A short-lived certificate is due for renewal in the last fifth of its life. Renewal tools act
-earlier, in the last third.
+"""The divisor of a short-lived certificate's lifetime that gives how early its renewal is due.
+
+With 5, renewal is due in the last fifth of the lifetime. Renewal tools act earlier, in the last
+third.
 """
 _UNKNOWN_CA_CODES: Final = range(18, 22)
 """OpenSSL's four codes for an untrusted CA. Its own texts for them are confusing."""
@@ -52,7 +54,10 @@ _NODE_URI: Final = re.compile(r"streamlog:node:([1-9][0-9]{0,9})")
 _LISTENER_FILE_SETTINGS: Final = ("tls.cert.file", "tls.key.file", "tls.ca.file")
 _PEER_FILE_SETTINGS: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
 _HTTPS_FILE_OPTIONS: Final = ("--https-cert-file", "--https-key-file", "")
-"""The settings or options that name the certificate, the key and the CAs of a set."""
+"""The command-line options that name an HTTPS server's certificate file, key file and CA file.
+
+The last one is empty, because there is no option for a CA file.
+"""
 _KEY_TYPE_ERROR_PATTERN: Final = re.compile("key too small|signature algorithm|shared cipher|curve")
 
 _LOG = logging.getLogger(__name__)
@@ -112,7 +117,7 @@ class NodeCertificates:
         self.listener = load_listener_tls(config) if config.tls_cert_file else None
         self._reload_requested = asyncio.Event()
         self._reload_errors: dict[str, str] = {}
-        """Why the files of each set cannot be used now, by the setting of its certificate."""
+        """The error of each certificate whose last reload failed, by its setting, such as `tls.cert.file`."""
         self._last_logged: dict[tuple[str, str], tuple[str, float]] = {}
         """The last logged text and its time, by event and setting."""
 
@@ -179,7 +184,7 @@ class NodeCertificates:
         return reloaded_tls
 
     async def _reload_certificate_files(
-        self, key: str, current_tls: Tls, load: Callable[[NodeConfig], Tls]
+        self, setting_name: str, current_tls: Tls, load: Callable[[NodeConfig], Tls]
     ) -> Tls:
         """Reload a certificate with its key and CAs, and log what has changed.
 
@@ -187,25 +192,29 @@ class NodeCertificates:
         """
         try:
             reloaded_tls = await asyncio.to_thread(load, self._config)
-            self._reload_errors.pop(key, None)
+            self._reload_errors.pop(setting_name, None)
         except StreamlogError as error:
             reloaded_tls = current_tls
-            self._reload_errors[key] = error.message
-            if self._should_log("refused", key, error.message):
+            self._reload_errors[setting_name] = error.message
+            if self._should_log("refused", setting_name, error.message):
                 _LOG.error("certificate_reload_failed", extra={"reason": error.message})
         expiry_time = _iso_time(reloaded_tls.expires_at_ms)
         if reloaded_tls != current_tls:
             current_tls = reloaded_tls
-            _LOG.info("certificate_reloaded", extra={"setting": key, "expires": expiry_time})
-        if current_tls.is_renewal_due and self._should_log("expiring", key, expiry_time):
-            _LOG.warning("certificate_expiring", extra={"setting": key, "expires": expiry_time})
+            _LOG.info(
+                "certificate_reloaded", extra={"setting": setting_name, "expires": expiry_time}
+            )
+        if current_tls.is_renewal_due and self._should_log("expiring", setting_name, expiry_time):
+            _LOG.warning(
+                "certificate_expiring", extra={"setting": setting_name, "expires": expiry_time}
+            )
         return current_tls
 
-    def _should_log(self, event: str, key: str, text: str) -> bool:
-        previous_text, logged_at_s = self._last_logged.get((event, key), ("", 0.0))
+    def _should_log(self, event: str, setting_name: str, text: str) -> bool:
+        previous_text, logged_at_s = self._last_logged.get((event, setting_name), ("", 0.0))
         if text == previous_text and time.monotonic() - logged_at_s < LOG_REMINDER_INTERVAL_S:
             return False
-        self._last_logged[event, key] = text, time.monotonic()
+        self._last_logged[event, setting_name] = text, time.monotonic()
         return True
 
 
@@ -261,11 +270,15 @@ def certificate_problems(config: NodeConfig) -> list[str]:
     caller reports such files itself.
     """
     problems = []
-    for keys, load, is_used in (
+    for setting_names, load, is_used in (
         (_PEER_FILE_SETTINGS, _load_own_peer_tls, config.peer_tls != "off"),
         ((*_LISTENER_FILE_SETTINGS, "tls.client.ca.file"), load_listener_tls, config.tls_cert_file),
     ):
-        if is_used and all(_looks_like_pem(key, config[key]) for key in keys if config[key]):
+        if is_used and all(
+            _looks_like_pem(setting_name, config[setting_name])
+            for setting_name in setting_names
+            if config[setting_name]
+        ):
             try:
                 load(config)
             except StreamlogError as error:
@@ -273,9 +286,9 @@ def certificate_problems(config: NodeConfig) -> list[str]:
     return problems
 
 
-def _looks_like_pem(key: str, path: str) -> bool:
+def _looks_like_pem(setting_name: str, path: str) -> bool:
     try:
-        check_pem(key, path)
+        check_pem(setting_name, path)
     except StreamlogError:
         return False
     return True
@@ -295,14 +308,14 @@ def load_peer_tls(config: NodeConfig) -> PeerTls:
             "is not the certificate of a node, which has one URI streamlog:node:N among its subject"
             " alternative names; `streamlog certs init` creates one"
         )
-    server = files.build_context(ssl.PROTOCOL_TLS_SERVER)
-    client = files.build_context(ssl.PROTOCOL_TLS_CLIENT)
-    for context in (server, client):
+    server_context = files.build_context(ssl.PROTOCOL_TLS_SERVER)
+    client_context = files.build_context(ssl.PROTOCOL_TLS_CLIENT)
+    for context in (server_context, client_context):
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.verify_mode = ssl.CERT_REQUIRED
-    server.num_tickets = 0  # a resumed session shows no certificate that could have expired
-    files.try_handshake(server, client)
-    return PeerTls(*files.key_pair_fields(), node_id, server, client)
+    server_context.num_tickets = 0  # a resumed session shows no certificate that could have expired
+    files.try_handshake(server_context, client_context)
+    return PeerTls(*files.key_pair_fields(), node_id, server_context, client_context)
 
 
 def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
@@ -316,10 +329,10 @@ def _load_own_peer_tls(config: NodeConfig) -> PeerTls:
 def tls_error_text(error: OSError) -> str:
     """Return the cause of a TLS or system error in words, without OpenSSL's source locations."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        unknown_ca = error.verify_code in _UNKNOWN_CA_CODES
+        is_unknown_ca = error.verify_code in _UNKNOWN_CA_CODES
         return (
             "the certificate is from a CA that is not trusted"
-            if unknown_ca
+            if is_unknown_ca
             else error.verify_message
         )
     if isinstance(error, ssl.SSLError) and error.reason:
@@ -346,14 +359,14 @@ class _CertificateFiles:
         if b"PRIVATE KEY-----" not in self._key or b"ENCRYPTED" in self._key:
             reason = "is not a private key in PEM without a passphrase; `openssl pkey` converts one"
             raise unusable_file_error(key_setting, key_file, reason)
-        begins_ms, ends_ms = _validity_period_ms(self.chain[0])
-        if time.time() * 1_000 > ends_ms:
+        valid_from_ms, expires_at_ms = _validity_period_ms(self.chain[0])
+        if time.time() * 1_000 > expires_at_ms:
             raise self.unusable_error(
-                f"expired at {_iso_time(ends_ms)}: `streamlog certs renew` renews it"
+                f"expired at {_iso_time(expires_at_ms)}: `streamlog certs renew` renews it"
             )
-        if time.time() * 1_000 < begins_ms:
+        if time.time() * 1_000 < valid_from_ms:
             raise self.unusable_error(
-                f"is not valid before {_iso_time(begins_ms)}: is the clock right?"
+                f"is not valid before {_iso_time(valid_from_ms)}: is the clock right?"
             )
 
     def unusable_error(self, reason: str) -> StreamlogError:
@@ -373,19 +386,23 @@ class _CertificateFiles:
             if ca.subject == self.chain[-1].issuer
         ]:
             validity_periods.append(max(root_periods, key=lambda period: period[1]))
-        begins_ms, ends_ms = min(validity_periods, key=lambda period: period[1])
-        renewal_lead_ms = min(RENEW_BEFORE_MS, (ends_ms - begins_ms) // RENEW_LIFETIME_DIVISOR)
+        valid_from_ms, expires_at_ms = min(validity_periods, key=lambda period: period[1])
+        renewal_lead_ms = min(
+            RENEW_BEFORE_MS, (expires_at_ms - valid_from_ms) // RENEW_LIFETIME_DIVISOR
+        )
         return (
             _to_pem(self.chain),
             self._key,
             _to_pem(self.ca_certificates),
-            ends_ms,
-            ends_ms - renewal_lead_ms,
+            expires_at_ms,
+            expires_at_ms - renewal_lead_ms,
         )
 
-    def build_context(self, side: int, cas: list[x509.Certificate] | None = None) -> ssl.SSLContext:
-        cas = self.ca_certificates if cas is None else cas
-        context = ssl.SSLContext(side)
+    def build_context(
+        self, ssl_protocol: int, ca_certificates: list[x509.Certificate] | None = None
+    ) -> ssl.SSLContext:
+        ca_certificates = self.ca_certificates if ca_certificates is None else ca_certificates
+        context = ssl.SSLContext(ssl_protocol)
         context.check_hostname = False
         context.verify_flags |= (
             ssl.VERIFY_X509_PARTIAL_CHAIN
@@ -394,8 +411,8 @@ class _CertificateFiles:
             # `ssl` takes no key from memory. Should the files change in between, the next reload
             # finds them changed. Without a password it would ask the terminal for one.
             context.load_cert_chain(self._cert_file, self._key_file, password=b"")
-            if cas:
-                context.load_verify_locations(cadata=_to_pem(cas).decode())
+            if ca_certificates:
+                context.load_verify_locations(cadata=_to_pem(ca_certificates).decode())
         except OSError as error:
             problem = f"does not match the key in {self._key_file}"
             if tls_error_text(error).endswith(("too small", "too weak")):
@@ -405,20 +422,21 @@ class _CertificateFiles:
 
     def build_tested_server_context(self) -> ssl.SSLContext:
         """Build a server's TLS context that needs no client certificate, and test it with a handshake."""
-        server = self.build_context(ssl.PROTOCOL_TLS_SERVER)
+        server_context = self.build_context(ssl.PROTOCOL_TLS_SERVER)
         # Without CAs the trial trusts the certificate itself, which still checks its usages.
         self.try_handshake(
-            server, self.build_context(ssl.PROTOCOL_TLS_CLIENT, self.ca_certificates or self.chain)
+            server_context,
+            self.build_context(ssl.PROTOCOL_TLS_CLIENT, self.ca_certificates or self.chain),
         )
-        return server
+        return server_context
 
-    def try_handshake(self, server: ssl.SSLContext, client: ssl.SSLContext) -> None:
+    def try_handshake(self, server_context: ssl.SSLContext, client_context: ssl.SSLContext) -> None:
         """Run a handshake in memory, to find a wrong CA, an incomplete chain or a wrong key usage."""
         client_to_server = ssl.MemoryBIO()
         server_to_client = ssl.MemoryBIO()
         endpoints = [
-            client.wrap_bio(server_to_client, client_to_server),
-            server.wrap_bio(client_to_server, server_to_client, server_side=True),
+            client_context.wrap_bio(server_to_client, client_to_server),
+            server_context.wrap_bio(client_to_server, server_to_client, server_side=True),
         ]
         try:
             for endpoint in endpoints * 3:
@@ -429,12 +447,12 @@ class _CertificateFiles:
             raise self._ssl_refusal_error(f"fails a handshake{ca_note}", error) from error
 
 
-def _read_certificates(key: str, path: str) -> list[x509.Certificate]:
+def _read_certificates(setting_name: str, path: str) -> list[x509.Certificate]:
     from cryptography import x509
 
     if not path:
         return []
-    content = read_pem_file(key, path)
+    content = read_pem_file(setting_name, path)
     try:
         certificates = x509.load_pem_x509_certificates(content)
         for certificate in certificates:
@@ -448,7 +466,7 @@ def _read_certificates(key: str, path: str) -> list[x509.Certificate]:
             ": it holds a key; are the two swapped?" if b"PRIVATE KEY" in content else ""
         )
         raise unusable_file_error(
-            key, path, f"is not a certificate in PEM{swapped_files_hint}"
+            setting_name, path, f"is not a certificate in PEM{swapped_files_hint}"
         ) from error
     return certificates
 
@@ -475,9 +493,9 @@ def _to_pem(certificates: Iterable[x509.Certificate]) -> bytes:
 
 
 def _validity_period_ms(certificate: x509.Certificate) -> tuple[int, int]:
-    begins = certificate.not_valid_before_utc
-    ends = certificate.not_valid_after_utc
-    return int(begins.timestamp()) * 1_000, int(ends.timestamp()) * 1_000
+    valid_from = certificate.not_valid_before_utc
+    valid_until = certificate.not_valid_after_utc
+    return int(valid_from.timestamp()) * 1_000, int(valid_until.timestamp()) * 1_000
 
 
 def _iso_time(unix_ms: int) -> str:

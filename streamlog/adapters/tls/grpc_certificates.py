@@ -1,6 +1,7 @@
 """Finds what gRPC's TLS library would refuse in certificates that Python's `ssl` accepts.
 
-Each function returns the end of a sentence about the certificate's file, or "" if all is well.
+Each function returns a description of the problem, or "" if there is none. The description is
+worded to follow the name of the certificate's file in an error message.
 """
 
 from __future__ import annotations
@@ -14,7 +15,9 @@ from cryptography.hazmat.primitives.serialization import Encoding
 from streamlog.model import key_types
 
 
-def find_chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate]) -> str:
+def find_chain_problem(
+    chain: Sequence[x509.Certificate], ca_certificates: Sequence[x509.Certificate]
+) -> str:
     """Return why gRPC would refuse a certificate, its intermediates or their CAs, or else ""."""
     if problem := key_types.why_tls_key_is_unsupported(_to_der(chain[0])):
         return problem
@@ -24,7 +27,7 @@ def find_chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Cer
         if not chain[0].extensions.get_extension_for_class(x509.KeyUsage).value.digital_signature:
             return "lacks the key usage digitalSignature, which the TLS library of gRPC requires"
     issuer_names = {certificate.issuer for certificate in chain}
-    for issuer in (*chain[1:], *cas):
+    for issuer in (*chain[1:], *ca_certificates):
         if issuer.subject in issuer_names and (problem := find_ca_key_problem(issuer)):
             return problem
     for certificate in chain:

@@ -133,8 +133,8 @@ class ResourceOptions(OptionGroup):
                 " --mqtt-topic, --servicebus-queue, --servicebus-topic or --cluster",
                 EXIT_USAGE,
             )
-        for kind, name in resources:
-            if name != ANY and name.endswith(ANY) and kind is not ResourceType.MQTT_TOPIC:
+        for resource_type, name in resources:
+            if name != ANY and name.endswith(ANY) and resource_type is not ResourceType.MQTT_TOPIC:
                 raise CommandFailed(
                     f"{name!r} is not a valid name; to match a prefix, use {name[:-1]!r} with --prefix",
                     EXIT_USAGE,
@@ -198,9 +198,9 @@ class AclOptions(ResourceOptions):
         """
         resources = self.to_resources(prefix=self.prefix)
         operations = [
-            _parse_operation(word)
+            _parse_operation(operation_name)
             for option_value in self.words or ()
-            for word in option_value.split(",")
+            for operation_name in option_value.split(",")
         ]
         if self.producer:
             operations.append(Operation.WRITE)
@@ -212,10 +212,17 @@ class AclOptions(ResourceOptions):
             )
         normalized_principal = normalize_principal(principal)
         acls = [
-            Acl(normalized_principal, operation, kind, name, self.prefix and name != ANY, deny)
-            for kind, name in resources
+            Acl(
+                normalized_principal,
+                operation,
+                resource_type,
+                name,
+                self.prefix and name != ANY,
+                deny,
+            )
+            for resource_type, name in resources
             for operation in operations
-            if operation in (Operation.ALL, *OPERATIONS_BY_RESOURCE_TYPE[kind])
+            if operation in (Operation.ALL, *OPERATIONS_BY_RESOURCE_TYPE[resource_type])
         ]
         used_resource_types = {acl.resource_type for acl in acls}
         used_operations = {acl.operation for acl in acls}
@@ -235,10 +242,11 @@ class AclOptions(ResourceOptions):
         return acls
 
 
-def _parse_operation(word: str) -> Operation:
-    operation = _OPERATIONS_BY_NAME.get(word.strip().lower().replace("_", "-"))
+def _parse_operation(operation_name: str) -> Operation:
+    operation = _OPERATIONS_BY_NAME.get(operation_name.strip().lower().replace("_", "-"))
     if operation is None:
         raise CommandFailed(
-            f"--operation is {word!r}; use one of {', '.join(_OPERATIONS_BY_NAME)}", EXIT_USAGE
+            f"--operation is {operation_name!r}; use one of {', '.join(_OPERATIONS_BY_NAME)}",
+            EXIT_USAGE,
         )
     return operation

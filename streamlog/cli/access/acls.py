@@ -67,7 +67,7 @@ def _make_add_command(help_text: str, *, deny: bool) -> Callable[..., None]:
     return add
 
 
-async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
+async def _note_missing_topics(admin: Admin, topic_names: list[str]) -> None:
     """Print a note for each topic that does not exist, because its name may be a typo.
 
     This is not an error, because an ACL may be added before its topic exists.
@@ -78,7 +78,7 @@ async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
         existing_names = [topic.name for topic in await admin.list_topics()]
     except ClientError:
         return  # The ACLs are stored, so the command must not fail.
-    for name in dict.fromkeys(names):
+    for name in dict.fromkeys(topic_names):
         if name != ANY and name not in existing_names and not is_internal(name):
             suggestion = (
                 f" (did you mean {close_matches[0]!r}?)"
@@ -147,18 +147,18 @@ async def list_acls(
 
 def _applies_to_resource(acl: Acl, resource: Resource) -> bool:
     """Return whether an ACL covers a resource. An MQTT filter is also covered by ACLs of its exchange."""
-    kind, name = resource
-    if kind is ResourceType.MQTT_TOPIC and name != ANY:
-        wanted_levels = split_vhost_and_levels(name.replace(USER_PLACEHOLDER, "+"))
-        if acl.resource_type is kind:
+    resource_type, name = resource
+    if resource_type is ResourceType.MQTT_TOPIC and name != ANY:
+        resource_filter_levels = split_vhost_and_levels(name.replace(USER_PLACEHOLDER, "+"))
+        if acl.resource_type is resource_type:
             acl_levels = split_vhost_and_levels(
                 acl.name.replace(USER_PLACEHOLDER, "+"), prefixed=acl.prefixed
             )
-            return filters_overlap(acl_levels, wanted_levels)
-        kind = ResourceType.EXCHANGE
-        name = f"{wanted_levels[0]}/{TOPIC_EXCHANGE}"
+            return filters_overlap(acl_levels, resource_filter_levels)
+        resource_type = ResourceType.EXCHANGE
+        name = f"{resource_filter_levels[0]}/{TOPIC_EXCHANGE}"
     is_name_match = name.startswith(acl.name) if acl.prefixed else acl.name in (name, ANY)
-    return acl.resource_type is kind and (is_name_match or name == ANY)
+    return acl.resource_type is resource_type and (is_name_match or name == ANY)
 
 
 COMMANDS = CommandGroup(

@@ -1,4 +1,4 @@
-"""The steps that all access changes share: preview, confirm, apply and report."""
+"""Previews, confirms, applies and reports a change to users, API keys, roles, ACLs or quotas."""
 
 from __future__ import annotations
 
@@ -21,7 +21,10 @@ if TYPE_CHECKING:
     from streamlog.client import AccessChange, Admin
 
 AccessAlteration = Callable[["Admin", bool], Awaitable["AccessChange"]]
-"""A function that applies a change, or only validates it if its second argument is True."""
+"""A function that changes users, API keys, roles, ACLs or quotas through an `Admin` client.
+
+If its second argument is True, it only validates the change.
+"""
 
 ForceFlag = Annotated[
     bool,
@@ -82,26 +85,29 @@ def apply_access_change(
 
 
 def _print_change(
-    access_change: AccessChange, secret: dict[str, str], dry_run: bool, output: OutputFormat
+    access_change: AccessChange,
+    secret_output_fields: dict[str, str],
+    dry_run: bool,
+    output: OutputFormat,
 ) -> None:
     lines = _format_change_lines(access_change, done=not dry_run)
-    lines += [f"{name.replace('_', ' ')}: {value}" for name, value in secret.items()]
-    content = {
+    lines += [f"{name.replace('_', ' ')}: {value}" for name, value in secret_output_fields.items()]
+    json_result = {
         "added": _entry_rows(access_change.added),
         "removed": _entry_rows(access_change.removed),
         "unconfirmed_nodes": access_change.unconfirmed_node_ids,
         "dry_run": dry_run,
-        **secret,
+        **secret_output_fields,
     }
-    print_result("\n".join(lines), content, output)
+    print_result("\n".join(lines), json_result, output)
     warn_of_unconfirmed_nodes(access_change)
 
 
 def warn_of_unconfirmed_nodes(access_change: AccessChange) -> None:
     """Warn about each node that has not confirmed an access change, and may still use the old rules."""
-    for node in access_change.unconfirmed_node_ids:
+    for node_id in access_change.unconfirmed_node_ids:
         echo(
-            f"warning: node {node} has not confirmed the change; if that node is running "
+            f"warning: node {node_id} has not confirmed the change; if that node is running "
             "but cut off, it uses the old rules until it catches up (see 'streamlog "
             "cluster status')",
             err=True,

@@ -25,7 +25,7 @@ from streamlog.model.command_failure import CommandFailed
 if TYPE_CHECKING:
     from streamlog.client import Admin
 
-_UNENFORCED_MODE_NOTES: Final = {
+_NOTES_BY_UNSECURED_MODE: Final = {
     "off": "everybody may do everything",
     "optional": "clients that do not log in may do everything",
 }
@@ -56,10 +56,10 @@ async def check_access(
     resources = options.to_resources()
     try:
         decisions = [
-            (kind, name, decision)
-            for kind, name in resources
+            (resource_type, name, decision)
+            for resource_type, name in resources
             for decision in await admin.check_access(
-                kind, name, user=user.removeprefix(USER_PREFIX)
+                resource_type, name, user=user.removeprefix(USER_PREFIX)
             )
         ]
     except ClientError as error:
@@ -84,9 +84,11 @@ async def check_access(
         for kind, name, decision in decisions
     ]
     print_rows(rows, output, none="no ACL allows anybody anything there")
-    mode = (await admin.who_am_i()).authentication
-    if mode in _UNENFORCED_MODE_NOTES:
-        print_note(f"authentication is {mode}: {_UNENFORCED_MODE_NOTES[mode]}")
+    authentication_mode = (await admin.who_am_i()).authentication
+    if authentication_mode in _NOTES_BY_UNSECURED_MODE:
+        print_note(
+            f"authentication is {authentication_mode}: {_NOTES_BY_UNSECURED_MODE[authentication_mode]}"
+        )
 
 
 async def whoami(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:

@@ -67,19 +67,26 @@ def create_key(
 
     Clients read its token from a file (--token-file). The cluster stores only a hash of the token.
     """
-    key, token = new_api_key(name, secrets.token_bytes(API_KEY_RANDOM_BYTES))
-    until_ms = time.time_ns() // 1_000_000 + expires_in if expires_in else 0
-    key = replace(key, expires_at_ms=until_ms, description=description, shared_access=shared_access)
+    api_key, token = new_api_key(name, secrets.token_bytes(API_KEY_RANDOM_BYTES))
+    expires_at_ms = time.time_ns() // 1_000_000 + expires_in if expires_in else 0
+    api_key = replace(
+        api_key, expires_at_ms=expires_at_ms, description=description, shared_access=shared_access
+    )
     apply_access_change(
         target,
-        make_access_alteration(put=[key]),
+        make_access_alteration(put=[api_key]),
         output,
         dry_run=dry_run,
         secret=GeneratedSecret("token", token, save_to),
     )
     if shared_access and not dry_run:
-        login = f"SharedAccessKeyName={key.key_id};SharedAccessKey=TOKEN"
-        typer.echo(f"Service Bus clients connect with Endpoint=sb://HOST:PORT;{login}", err=True)
+        connection_string_credentials = (
+            f"SharedAccessKeyName={api_key.key_id};SharedAccessKey=TOKEN"
+        )
+        typer.echo(
+            f"Service Bus clients connect with Endpoint=sb://HOST:PORT;{connection_string_credentials}",
+            err=True,
+        )
 
 
 async def list_keys(

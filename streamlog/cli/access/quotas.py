@@ -36,12 +36,12 @@ def _parse_bytes_per_second(text: str) -> int:
     return rate
 
 
-def _byte_rate_option(meaning: str) -> Any:
-    return typer.Option(metavar="SIZE", parser=_parse_bytes_per_second, help=meaning)
+def _byte_rate_option(help_text: str) -> Any:
+    return typer.Option(metavar="SIZE", parser=_parse_bytes_per_second, help=help_text)
 
 
-def _count_rate_option(meaning: str) -> Any:
-    return number_option(low=0, high=RATE_MAX, meaning=meaning)
+def _count_rate_option(help_text: str) -> Any:
+    return number_option(low=0, high=RATE_MAX, meaning=help_text)
 
 
 def set_quota(

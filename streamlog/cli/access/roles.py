@@ -31,13 +31,13 @@ _UsersArgument = Annotated[
 
 async def _fetch_entries_by_role(admin: Admin) -> dict[str, list[AccessEntry]]:
     """Return the members and ACLs of each role."""
-    roles: dict[str, list[AccessEntry]] = {}
+    entries_by_role: dict[str, list[AccessEntry]] = {}
     for entry in await admin.describe_access():
         if isinstance(entry, RoleMember):
-            roles.setdefault(entry.role, []).append(entry)
+            entries_by_role.setdefault(entry.role, []).append(entry)
         elif isinstance(entry, Acl) and entry.principal.startswith(ROLE_PREFIX):
-            roles.setdefault(entry.principal.removeprefix(ROLE_PREFIX), []).append(entry)
-    return roles
+            entries_by_role.setdefault(entry.principal.removeprefix(ROLE_PREFIX), []).append(entry)
+    return entries_by_role
 
 
 async def list_roles(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
@@ -96,12 +96,14 @@ def delete_role(
     """Remove a role from all users, and delete its ACLs."""
 
     async def alter(admin: Admin, dry: bool) -> AccessChange:
-        roles = await _fetch_entries_by_role(admin)
-        if role not in roles:
+        entries_by_role = await _fetch_entries_by_role(admin)
+        if role not in entries_by_role:
             raise CommandFailed(
-                f"there is no role {role!r}; {unknown_name_hint('role', role, list(roles))}"
+                f"there is no role {role!r}; {unknown_name_hint('role', role, list(entries_by_role))}"
             )
-        return await admin.alter_access(remove=roles[role], force=force, validate_only=dry)
+        return await admin.alter_access(
+            remove=entries_by_role[role], force=force, validate_only=dry
+        )
 
     apply_access_change(target, alter, output, dry_run=dry_run, yes=yes)
 

@@ -1,4 +1,4 @@
-"""Converts access entries into rows for tables and JSON."""
+"""Converts users, API keys, role members, ACLs and quotas into rows for tables and JSON."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ ENTRY_KIND_NAMES: Final = {
     Acl: "acl",
     Quota: "quota",
 }
-"""The name of the command that manages each kind of entry."""
+"""The name of each type of access entry in output, which is also the command that manages that type."""
 
 
-def entries_of_type(kind: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
-    """Return the access entries that are instances of `kind`, such as `User` or `Acl`."""
-    return [entry for entry in entries if isinstance(entry, kind)]
+def entries_of_type(entry_type: type[EntryT], entries: Iterable[AccessEntry]) -> list[EntryT]:
+    """Return the access entries that are instances of `entry_type`, such as `User` or `Acl`."""
+    return [entry for entry in entries if isinstance(entry, entry_type)]
 
 
 def name_list_cell(names: list[str]) -> Cell:
@@ -62,6 +62,6 @@ def access_entry_row(entry: AccessEntry) -> dict[str, Any]:
             assert_never(entry)
 
 
-def _quota_rate_cell(name: str, rate: int) -> Cell:
-    text = format_quantity(rate, "bytes" if "bytes" in name else "")
+def _quota_rate_cell(rate_name: str, rate: int) -> Cell:
+    text = format_quantity(rate, "bytes" if "bytes" in rate_name else "")
     return Cell(rate, text if rate else "unlimited")

@@ -93,7 +93,9 @@ def create_user(
     password, secret = _obtain_password(name, password_options)
     apply_access_change(
         target,
-        lambda admin, dry: admin.create_user(name, password, roles=roles or (), validate_only=dry),
+        lambda admin, validate_only: admin.create_user(
+            name, password, roles=roles or (), validate_only=validate_only
+        ),
         output,
         dry_run=dry_run,
         secret=secret,
@@ -115,7 +117,9 @@ def set_password(
     password, secret = _obtain_password(name, password_options)
     apply_access_change(
         target,
-        lambda admin, dry: admin.set_password(name, password, validate_only=dry),
+        lambda admin, validate_only: admin.set_password(
+            name, password, validate_only=validate_only
+        ),
         output,
         dry_run=dry_run,
         yes=yes,
@@ -124,31 +128,32 @@ def set_password(
 
 
 def _obtain_password(
-    name: str, options: PasswordOptions
+    user_name: str, options: PasswordOptions
 ) -> tuple[str | None, GeneratedSecret | None]:
     """Return the password, and a `GeneratedSecret` if it was generated. Raises CommandFailed."""
     from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
     from streamlog.files.small_files import password_warning
 
-    flag = "--new-password-file"
+    file_option = "--new-password-file"
     if sum(map(bool, (options.save_to, options.from_file, options.prompt, options.without))) > 1:
         raise CommandFailed(
-            f"give only one of --save-to, {flag}, --prompt and --no-password", EXIT_USAGE
+            f"give only one of --save-to, {file_option}, --prompt and --no-password",
+            EXIT_USAGE,
         )
     if options.without:
         return None, None
     if options.prompt:
-        typed_password = ask_password(f"new password of {name}", flag)
-        if ask_password("the same again", flag) != typed_password:
+        typed_password = ask_password(f"new password of {user_name}", file_option)
+        if ask_password("the same again", file_option) != typed_password:
             raise CommandFailed("the two passwords differ; nothing was changed", EXIT_USAGE)
         return typed_password, None
     if from_file := options.from_file:
         try:
-            file_password = read_password(flag, from_file, once=True)
+            file_password = read_password(file_option, from_file, once=True)
             if warning := password_warning(file_password):
-                typer.echo(f"note: {flag} {from_file} {warning}", err=True)
-            return checked_password(f"{flag} {from_file}", file_password), None
+                typer.echo(f"note: {file_option} {from_file} {warning}", err=True)
+            return checked_password(f"{file_option} {from_file}", file_password), None
         except ValueError as error:
             raise CommandFailed(str(error), EXIT_USAGE) from None
     generated_password = secrets.token_hex(PASSWORD_BYTES)
@@ -158,15 +163,15 @@ def _obtain_password(
 async def list_users(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
     """List users."""
     entries = await admin.describe_access()
-    keys = Counter(key.user for key in entries_of_type(ApiKey, entries))
-    roles: dict[str, list[str]] = {}
+    key_counts_by_user = Counter(key.user for key in entries_of_type(ApiKey, entries))
+    roles_by_user: dict[str, list[str]] = {}
     for member in entries_of_type(RoleMember, entries):
-        roles.setdefault(member.user, []).append(member.role)
+        roles_by_user.setdefault(member.user, []).append(member.role)
     rows = [
         {
             **access_entry_row(user),
-            "keys": keys[user.name],
-            "roles": name_list_cell(roles.get(user.name, [])),
+            "keys": key_counts_by_user[user.name],
+            "roles": name_list_cell(roles_by_user.get(user.name, [])),
         }
         for user in entries_of_type(User, entries)
     ]
@@ -181,14 +186,17 @@ async def describe_user(
     The ACLs include those of the user's roles and those that apply to all users.
     """
     entries = await admin.describe_access()
-    users = {user.name: user for user in entries_of_type(User, entries)}
-    if name not in users and not name.startswith(OIDC_PREFIX):
+    users_by_name = {user.name: user for user in entries_of_type(User, entries)}
+    if name not in users_by_name and not name.startswith(OIDC_PREFIX):
         raise CommandFailed(
-            f"there is no user {name!r}; {unknown_name_hint('user', name, list(users))}"
+            f"there is no user {name!r}; {unknown_name_hint('user', name, list(users_by_name))}"
         )
     roles = [member.role for member in entries_of_type(RoleMember, entries) if member.user == name]
     principals = {USER_PREFIX + name, USER_PREFIX + ANY, *(ROLE_PREFIX + role for role in roles)}
-    user_row = {**access_entry_row(users.get(name, User(name))), "roles": name_list_cell(roles)}
+    user_row = {
+        **access_entry_row(users_by_name.get(name, User(name))),
+        "roles": name_list_cell(roles),
+    }
     key_rows = [
         access_entry_row(key) for key in entries_of_type(ApiKey, entries) if key.user == name
     ]
@@ -200,15 +208,15 @@ async def describe_user(
     quota_rows_by_user = {
         quota.user: access_entry_row(quota) for quota in entries_of_type(Quota, entries)
     }
-    quota = quota_rows_by_user.get(name, quota_rows_by_user.get(ANY))
+    quota_row = quota_rows_by_user.get(name, quota_rows_by_user.get(ANY))
     tables = [
         format_table(rows)
-        for rows in ([user_row], key_rows, acl_rows, [quota] if quota else [])
+        for rows in ([user_row], key_rows, acl_rows, [quota_row] if quota_row else [])
         if rows
     ]
     print_result(
         "\n\n".join(tables),
-        {**user_row, "keys": key_rows, "acls": acl_rows, "quota": quota},
+        {**user_row, "keys": key_rows, "acls": acl_rows, "quota": quota_row},
         output,
     )
 
@@ -227,13 +235,13 @@ def delete_user(
     messages are no longer delivered. Its MQTT sessions, and its subscriptions and delayed messages
     in STOMP and JMS, are deleted.
     """
-    remove = make_access_alteration(remove=[User(name)], force=force)
+    remove_user = make_access_alteration(remove=[User(name)], force=force)
 
     async def warn_and_remove(admin: Admin, validate_only: bool) -> AccessChange:
         if validate_only or yes:  # Otherwise the warning came before the question.
             await _warn_of_owned_queues(admin, name)
             await _warn_of_lost_messages(admin, name)
-        return await remove(admin, validate_only)
+        return await remove_user(admin, validate_only)
 
     apply_access_change(target, warn_and_remove, output, dry_run=dry_run, yes=yes)
 
@@ -266,11 +274,12 @@ async def _warn_of_lost_messages(admin: Admin, user: str) -> None:
     from streamlog.client import ClientError
     from streamlog.model.messaging.names import user_queue_name
 
-    prefix = user_queue_name(user, "durable", "")
+    durable_queue_prefix = user_queue_name(user, "durable", "")
     with suppress(ClientError, TimeoutError):
         async with asyncio.timeout(LIST_QUEUES_TIMEOUT_S):
             queue_count = sum(
-                queue.name.startswith(prefix) for queue in await admin.list_messaging_queues()
+                queue.name.startswith(durable_queue_prefix)
+                for queue in await admin.list_messaging_queues()
             )
             session_count = sum(
                 session.state != "shared" for session in await admin.list_mqtt_sessions(user=user)

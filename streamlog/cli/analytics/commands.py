@@ -1,4 +1,4 @@
-"""The options of `streamlog export` and `streamlog query`."""
+"""Declares the commands `streamlog export` and `streamlog query`, with their options."""
 
 from __future__ import annotations
 
@@ -137,27 +137,33 @@ def export(
     from streamlog.tools.analytics.partial_export import partial_export
 
     source = _build_analytics_source(target, start, value_form, keep_invalid)
-    numbers = tuple(sorted(set(partitions or ()))) or None
-    choices = [PartitionSelection(name, numbers) for name in sorted(set(topics))]
-    request = " ".join(
+    partition_numbers = tuple(sorted(set(partitions or ()))) or None
+    partition_selections = [
+        PartitionSelection(name, partition_numbers) for name in sorted(set(topics))
+    ]
+    export_arguments_text = " ".join(
         [
-            *(choice.topic for choice in choices),
-            *(f"-p {number}" for number in numbers or ()),
+            *(selection.topic for selection in partition_selections),
+            *(f"-p {partition_number}" for partition_number in partition_numbers or ()),
             f"--format {file_format} --from {start} --values {value_form}",
             *(["--keep-invalid"] if keep_invalid else []),
         ]
     )
     with partial_export(
-        to, request, print_note, overwrite=overwrite, start_over=start_over
-    ) as partial:
-        work = export_topics(
-            source, choices, file_format, partial, chooses_form=_is_values_option_omitted(context)
+        to, export_arguments_text, print_note, overwrite=overwrite, start_over=start_over
+    ) as unfinished_export:
+        export_coroutine = export_topics(
+            source,
+            partition_selections,
+            file_format,
+            unfinished_export,
+            chooses_form=_is_values_option_omitted(context),
         )
-        records = run_command(work, target)
+        record_count = run_command(export_coroutine, target)
     size_bytes = to.stat().st_size
     print_result(
-        f"exported {format_count(records, 'record')} to {to} ({format_size(size_bytes)})",
-        {"file": str(to), "records": records, "size_bytes": size_bytes},
+        f"exported {format_count(record_count, 'record')} to {to} ({format_size(size_bytes)})",
+        {"file": str(to), "records": record_count, "size_bytes": size_bytes},
         output,
     )
 
@@ -202,21 +208,23 @@ def query(
 
 def _is_values_option_omitted(context: typer.Context) -> bool:
     """Return whether the user left out `--values`."""
-    origin = context.get_parameter_source("value_form")
-    return origin is not None and origin.name == "DEFAULT"
+    parameter_source = context.get_parameter_source("value_form")
+    return parameter_source is not None and parameter_source.name == "DEFAULT"
 
 
 def _build_analytics_source(
-    target: TargetCluster, start: str, value_form: str, keep_invalid: bool
+    target: TargetCluster, from_option: str, values_option: str, keep_invalid: bool
 ) -> AnalyticsSource:
     """Return the `AnalyticsSource` that reads the records which `--from` and `--values` select."""
     from streamlog.cli.analytics.value_forms import parse_values_option
     from streamlog.tools.analytics.source import AnalyticsSource
 
-    span = parse_position_range("--from", start)
-    values = parse_values_option(value_form)
+    position_range = parse_position_range("--from", from_option)
+    value_decoding = parse_values_option(values_option)
     reporter = Reporter(print_note, StatusLine, ProgressDisplay)
-    return AnalyticsSource(lambda: new_command_client(target), span, values, keep_invalid, reporter)
+    return AnalyticsSource(
+        lambda: new_command_client(target), position_range, value_decoding, keep_invalid, reporter
+    )
 
 
 def _require_packages(extra_name: str, *packages: str) -> None:

@@ -41,14 +41,14 @@ def print_rows(
     sys.stdout.flush()
 
 
-def _unique_json_keys(names: Sequence[str]) -> list[str]:
+def _unique_json_keys(column_names: Sequence[str]) -> list[str]:
     """Return a unique, quoted JSON key for each column, because JSON parsers drop duplicate keys."""
-    unique: list[str] = []
-    for name in names:
+    unique_keys: list[str] = []
+    for name in column_names:
         key = name
-        number = 0
-        while key in unique or (number and key in names):
-            number += 1
-            key = f"{name}_{number}"
-        unique.append(key)
-    return [json.dumps(key, ensure_ascii=False) for key in unique]
+        suffix_number = 0
+        while key in unique_keys or (suffix_number and key in column_names):
+            suffix_number += 1
+            key = f"{name}_{suffix_number}"
+        unique_keys.append(key)
+    return [json.dumps(key, ensure_ascii=False) for key in unique_keys]

@@ -43,13 +43,13 @@ def parse_values_option(text: str) -> Values:
 
 
 def _parse_arrow_field(text: str) -> pa.Field:
-    name, _, kind = map(str.strip, text.rpartition("="))
-    if not name or kind not in _ARROW_TYPES:
+    name, _, type_name = map(str.strip, text.rpartition("="))
+    if not name or type_name not in _ARROW_TYPES:
         raise _usage_error(f"{text!r} is not NAME=TYPE; types are {', '.join(_ARROW_TYPES)}")
-    return pa.field(name, _ARROW_TYPES[kind])
+    return pa.field(name, _ARROW_TYPES[type_name])
 
 
-def _load_protobuf_message(path: str, name: str) -> type[Message]:
+def _load_protobuf_message(path: str, message_name: str) -> type[Message]:
     """Load a protobuf message class from a descriptor set file. Raises CommandFailed."""
     pool = DescriptorPool()
     try:
@@ -62,15 +62,15 @@ def _load_protobuf_message(path: str, name: str) -> type[Message]:
             "FILE' writes one"
         ) from None
     try:
-        return GetMessageClass(pool.FindMessageTypeByName(name))
+        return GetMessageClass(pool.FindMessageTypeByName(message_name))
     except KeyError:
-        names = [
+        message_names = [
             f"{proto_file.package}.{message_type.name}".lstrip(".")
             for proto_file in files[::-1]
             for message_type in proto_file.message_type
         ]
         raise _usage_error(
-            f"{path} has no message {name!r}; it has {join_first_few(names)}"
+            f"{path} has no message {message_name!r}; it has {join_first_few(message_names)}"
         ) from None
 
 

@@ -106,21 +106,23 @@ def verify_backup(
 
 
 async def _verify_and_report(
-    repository: BackupRepository, number: int | None, output: OutputFormat
+    repository: BackupRepository, backup_number: int | None, output: OutputFormat
 ) -> None:
     from streamlog.tools.backup.housekeeping import BackupSummary, protect_from_pruning
     from streamlog.tools.backup.verifying import find_damaged_objects
 
-    manifest = await repository.choose_manifest(number)
-    tally = BackupProgress()
+    manifest = await repository.choose_manifest(backup_number)
+    progress = BackupProgress()
     async with (
         protect_from_pruning(repository.store, manifest.number, secrets.token_hex(8)),
-        showing_progress(tally),
+        showing_progress(progress),
     ):
-        problems = sorted(set(map(str, await find_damaged_objects(repository, manifest, tally))))
+        problems = sorted(set(map(str, await find_damaged_objects(repository, manifest, progress))))
     summary = BackupSummary.of(manifest)
-    intact = f"backup {summary.backup} is intact: {format_count(summary.records, 'record', grouped=True)}, {format_size(summary.size_bytes)}"
-    print_result("\n".join(problems) or intact, {**asdict(summary), "problems": problems}, output)
+    intact_message = f"backup {summary.backup} is intact: {format_count(summary.records, 'record', grouped=True)}, {format_size(summary.size_bytes)}"
+    print_result(
+        "\n".join(problems) or intact_message, {**asdict(summary), "problems": problems}, output
+    )
     if problems:
         raise CommandFailed(
             f"backup {summary.backup} is damaged; make a new one with 'streamlog backup create --full'"

@@ -105,24 +105,30 @@ def create_backup(
     if interval_ms is not None and not follows:
         raise CommandFailed("--interval needs --follow", EXIT_USAGE)
     lock_holder = f"process {os.getpid()} on {socket.gethostname()}"
-    report = partial(_print_backup_result, output)
+    print_backup_result = partial(_print_backup_result, output)
 
     async def work() -> None:
         progress = BackupProgress()
         catalog = BackupCatalog(repository)
         async with (
-            connect_for_backup(target) as calls,
+            connect_for_backup(target) as backup_client,
             lock_location(repository.store, secrets.token_hex(8), lock_holder, print_note),
         ):
-            saver = BackupSaver(calls, repository, excluded or (), progress, cache(print_note))
-            async with showing_progress(progress, lambda: calls.retry_cause):
+            saver = BackupSaver(
+                backup_client, repository, excluded or (), progress, cache(print_note)
+            )
+            async with showing_progress(progress, lambda: backup_client.retry_cause):
                 saved_backup = await saver.save(full=full)
-            report(saved_backup)
+            print_backup_result(saved_backup)
             if removed_numbers := await catalog.prune(keep_ms):
                 print_note(f"removed {format_count(len(removed_numbers), 'older backup')}")
             if follows:
                 await back_up_continuously(
-                    saver, catalog, (interval_ms or DEFAULT_INTERVAL_MS) / 1_000, keep_ms, report
+                    saver,
+                    catalog,
+                    (interval_ms or DEFAULT_INTERVAL_MS) / 1_000,
+                    keep_ms,
+                    print_backup_result,
                 )
 
     with open_backup_repository(location) as repository:

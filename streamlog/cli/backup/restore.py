@@ -48,7 +48,7 @@ class RestorableState(StrEnum):
     ERASURES = "erasures"
 
 
-_TOPIC_BOUND_STATES: Final = frozenset(
+_STATES_RESTORED_WITH_TOPIC: Final = frozenset(
     {
         RestorableState.GROUPS,
         RestorableState.QUEUES,
@@ -138,7 +138,9 @@ def restore_backup(
     from streamlog.tools.backup.repository import BackupDamaged
     from streamlog.tools.backup.restoring import Restorer
 
-    kinds = _states_to_restore(bool(topics), new_name, set(added or ()), set(omitted or ()))
+    states_to_restore = _states_to_restore(
+        bool(topics), new_name, set(added or ()), set(omitted or ())
+    )
     setting_overrides = parse_setting_pairs(settings or [], TOPIC_SETTINGS)
     for key in setting_overrides.keys() & RESTORE_SETTINGS:
         raise CommandFailed(f"--set cannot change {key}, which the restore itself sets", EXIT_USAGE)
@@ -146,7 +148,7 @@ def restore_backup(
         topics or (),
         excluded or (),
         new_name or "",
-        sorted(kinds - {RestorableState.ERASURES}),
+        sorted(states_to_restore - {RestorableState.ERASURES}),
         replication_factor,
         keep_retention,
         setting_overrides,
@@ -156,19 +158,19 @@ def restore_backup(
     async def work() -> None:
         progress = BackupProgress()
         store = repository.store
-        async with connect_for_backup(target) as calls:
-            restorer = Restorer(calls, repository, progress)
+        async with connect_for_backup(target) as backup_client:
+            restorer = Restorer(backup_client, repository, progress)
             try:
                 manifest = await repository.choose_manifest(number)
                 async with (
                     protect_from_pruning(store, manifest.number, secrets.token_hex(8)),
-                    showing_progress(progress, lambda: calls.retry_cause),
+                    showing_progress(progress, lambda: backup_client.retry_cause),
                 ):
                     plan = await restorer.prepare(
                         manifest,
                         restore_options,
                         verify=verify,
-                        erase=RestorableState.ERASURES in kinds,
+                        erase=RestorableState.ERASURES in states_to_restore,
                     )
             except BackupDamaged as error:
                 advice = "choose another backup with --backup, or leave that out with --exclude or --without"
@@ -179,7 +181,7 @@ def restore_backup(
                 try:
                     async with (
                         protect_from_pruning(store, manifest.number, "restore", until_success=True),
-                        showing_progress(progress, lambda: calls.retry_cause),
+                        showing_progress(progress, lambda: backup_client.retry_cause),
                     ):
                         await restorer.run(plan)
                 except BackupDamaged as error:
@@ -211,12 +213,14 @@ def _states_to_restore(
         )
     if new_name is None:
         default_states = (
-            {*_TOPIC_BOUND_STATES, RestorableState.ERASURES} if has_topics else set(RestorableState)
+            {*_STATES_RESTORED_WITH_TOPIC, RestorableState.ERASURES}
+            if has_topics
+            else set(RestorableState)
         )
         return (default_states | added_states) - omitted_states
     if not (new_name and has_topics):
         raise CommandFailed("--as needs a name, and the --topic that gets it", EXIT_USAGE)
-    if topic_bound_states := added_states & _TOPIC_BOUND_STATES:
+    if topic_bound_states := added_states & _STATES_RESTORED_WITH_TOPIC:
         raise CommandFailed(
             f"--with {min(topic_bound_states)} cannot be used with --as, because that state belongs to the old name",
             EXIT_USAGE,
@@ -245,7 +249,7 @@ def _print_restore_summary(
         queue.stored_name for queue in catalog_queues
     }
     partitions = (partition for topic in plan.topics for partition in topic.saved.partitions)
-    counts = {
+    counts_by_noun = {
         "topic": len(plan.topics),
         "record": sum(chunk.records for partition in partitions for chunk in partition.chunks)
         - erased_count,
@@ -264,7 +268,7 @@ def _print_restore_summary(
         "quota": sum(entry.HasField("quota") for entry in state.access),
     }
     counts_text = ", ".join(
-        format_count(count, noun, grouped=True) for noun, count in counts.items() if count
+        format_count(count, noun, grouped=True) for noun, count in counts_by_noun.items() if count
     )
     if not counts_text and any(hub_piece.copies for hub_piece in state.hub):
         counts_text = "any waiting MQTT messages that an interrupted restore had left out"
@@ -276,11 +280,11 @@ def _print_restore_summary(
         text += "; the restore skips the records of erased keys, so it may store fewer"
     elif erased_count:
         text += f"; left out {format_count(erased_count, 'record', grouped=True)} of erased keys"
-    content = {
+    json_result = {
         "backup": manifest.number,
         "taken_at_ms": manifest.taken_at_ms,
         "dry_run": dry_run,
-        **{f"{noun.lower().replace(' ', '_')}s": count for noun, count in counts.items()},
+        **{f"{noun.lower().replace(' ', '_')}s": count for noun, count in counts_by_noun.items()},
         "erased_records": erased_count,
     }
-    print_result(text, content, output)
+    print_result(text, json_result, output)

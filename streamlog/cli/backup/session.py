@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from streamlog.tools.backup.repository import BackupRepository
 
 RETRY_TIMEOUT_MS: Final = 60_000
-"""How long one call is retried. A backup should outlast an election or the restart of a node."""
+"""How long one call to the cluster is retried, so that a backup outlasts an election or a restart."""
 REPORT_INTERVAL_S: Final = 10.0
 """How often progress is printed when there is no terminal."""
 

@@ -118,7 +118,8 @@ def bench_produce(
             result["sent_bytes"] = producer.sent_bytes
         if latencies is not None:
             result["acks_latency_ms"] = {
-                name: latencies.percentile_us(share) / 1_000 for name, share in PERCENTILES.items()
+                name: latencies.percentile_us(quantile) / 1_000
+                for name, quantile in PERCENTILES.items()
             }
         return result
 
@@ -151,10 +152,12 @@ def bench_consume(
             progress,
         ):
             limits = RunLimits(records, seconds)
-            first_s, last_s = await consume_load(consumer, topic, progress, limits, follow=follow)
-        result = _throughput_result(progress, last_s)
-        if first_s is not None:
-            result["first_record_ms"] = round(first_s * 1_000, 3)
+            seconds_to_first_record, seconds_to_last_record = await consume_load(
+                consumer, topic, progress, limits, follow=follow
+            )
+        result = _throughput_result(progress, seconds_to_last_record)
+        if seconds_to_first_record is not None:
+            result["first_record_ms"] = round(seconds_to_first_record * 1_000, 3)
         return result
 
     result = run_command(work(), target)
@@ -167,13 +170,13 @@ def bench_consume(
 
 
 def _throughput_result(progress: ProgressDisplay, seconds: float) -> dict[str, Any]:
-    span_s = max(seconds, 1e-9)
+    duration_s = max(seconds, 1e-9)
     return {
         "records": progress.records,
         "bytes": progress.size_bytes,
         "seconds": round(seconds, 3),
-        "records_per_second": round(progress.records / span_s) if progress.records else 0,
-        "bytes_per_second": round(progress.size_bytes / span_s) if progress.records else 0,
+        "records_per_second": round(progress.records / duration_s) if progress.records else 0,
+        "bytes_per_second": round(progress.size_bytes / duration_s) if progress.records else 0,
     }
 
 

@@ -59,38 +59,44 @@ def write_debug_bundle(
     from streamlog.tools import debug_bundle
     from streamlog.tools.certs import files
 
-    now = format_utc_time(time.time_ns() // 1_000_000)
-    to = to or Path(f"streamlog-debug-{now.replace(':', '').replace('-', '')}.zip")
+    now_text = format_utc_time(time.time_ns() // 1_000_000)
+    to = to or Path(f"streamlog-debug-{now_text.replace(':', '').replace('-', '')}.zip")
     if os.path.lexists(to):
         raise CommandFailed(f"{to} exists; name another file with --to", EXIT_USAGE)
-    parts: dict[str, Any] = {}
+    contents_by_file_name: dict[str, Any] = {}
     for number, path in enumerate(logs or (), 1):
-        parts[f"logs/{number}-{path.name}"] = debug_bundle.log_tail(path)
+        contents_by_file_name[f"logs/{number}-{path.name}"] = debug_bundle.log_tail(path)
     for number, path in enumerate(configs or (), 1):
-        parts[f"settings/{number}-{path.stem}.json"] = debug_bundle.read_redacted_settings(path)
+        contents_by_file_name[f"settings/{number}-{path.stem}.json"] = (
+            debug_bundle.read_redacted_settings(path)
+        )
 
     async def collect() -> dict[str, Any]:
-        text = partial(format_findings, where=target.bootstrap, width=WIDTH_MAX, colored=False)
-        return await debug_bundle.collect_bundle(target.client_arguments(), now, text)
+        render_findings = partial(
+            format_findings, where=target.bootstrap, width=WIDTH_MAX, colored=False
+        )
+        return await debug_bundle.collect_bundle(
+            target.client_arguments(), now_text, render_findings
+        )
 
     with StatusLine() as status:
         status.show(f"looking at {target.bootstrap} ...")
-        parts = run_command(collect(), target, reach=False) | parts
-    content = debug_bundle.zip_bundle(parts)
+        contents_by_file_name = run_command(collect(), target, reach=False) | contents_by_file_name
+    content = debug_bundle.zip_bundle(contents_by_file_name)
     files.write_atomically(to, content, files.PRIVATE_MODE)
-    gaps = parts["manifest.json"]["not_collected"]
+    failed_requests = contents_by_file_name["manifest.json"]["not_collected"]
     lines = [f"wrote {to} ({format_size(len(content))}); look through it before you send it"]
-    if gaps:
+    if failed_requests:
         lines.append(
-            f"{format_count(len(gaps), 'question')} got no answer; the first, about {gaps[0]['subject']}:"
-            f" {gaps[0]['detail']}"
+            f"{format_count(len(failed_requests), 'question')} got no answer; the first, about {failed_requests[0]['subject']}:"
+            f" {failed_requests[0]['detail']}"
         )
     if not logs:
         lines.append("it has no logs of nodes; --log FILE adds one")
     summary = {
         "file": str(to),
         "size_bytes": len(content),
-        "parts": list(parts),
-        "not_collected": gaps,
+        "parts": list(contents_by_file_name),
+        "not_collected": failed_requests,
     }
     print_result("\n".join(lines), summary, output)

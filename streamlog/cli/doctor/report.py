@@ -25,7 +25,7 @@ from streamlog.tools.doctor import Finding, Severity, diagnose
 WIDTH_MAX: Final = 110
 _COLORS: Final = {Severity.CRITICAL: "red", Severity.WARNING: "yellow", Severity.NOTICE: "cyan"}
 _INDENT: Final = " " * 10
-_MENTIONED_COMMAND: Final = re.compile(r"(?<=[ (])(?=streamlog [a-z])")
+_COMMAND_START_PATTERN: Final = re.compile(r"(?<=[ (])(?=streamlog [a-z])")
 
 
 def run_doctor(
@@ -54,28 +54,30 @@ def run_doctor(
         status.show(f"looking at {target.bootstrap} ...")
         findings = run_command(collect_findings(), target, reach=False)
     # A command that is copied must go to this cluster, not to the default one.
-    variables = "".join(
+    environment_prefix = "".join(
         f"{variable}={shlex.quote(context.params[option])} "
         for option, variable in (("bootstrap", BOOTSTRAP_VARIABLE), ("profile", PROFILE_VARIABLE))
         if context.params[option]
     )
-    findings = [_with_cluster_variables(finding, variables) for finding in findings]
+    findings = [_with_cluster_variables(finding, environment_prefix) for finding in findings]
     if output is OutputFormat.JSON:
         print_json([asdict(finding) for finding in findings])
     else:
-        columns = shutil.get_terminal_size().columns if sys.stdout.isatty() else WIDTH_MAX
+        terminal_width = shutil.get_terminal_size().columns if sys.stdout.isatty() else WIDTH_MAX
         cluster_label = f"{target.bootstrap} (from {target.source})"
-        typer.echo(format_findings(findings, cluster_label, min(columns, WIDTH_MAX), colored=True))
+        typer.echo(
+            format_findings(findings, cluster_label, min(terminal_width, WIDTH_MAX), colored=True)
+        )
     if any(finding.severity.is_at_least(fail_on) for finding in findings):
         raise typer.Exit(EXIT_FAILED)
 
 
-def _with_cluster_variables(finding: Finding, variables: str) -> Finding:
+def _with_cluster_variables(finding: Finding, environment_prefix: str) -> Finding:
     """Prefix each command in a finding with the environment variables that select this cluster."""
     return replace(
         finding,
-        remedy=_MENTIONED_COMMAND.sub(lambda _: variables, finding.remedy),
-        command=finding.command and variables + finding.command,
+        remedy=_COMMAND_START_PATTERN.sub(lambda _: environment_prefix, finding.remedy),
+        command=finding.command and environment_prefix + finding.command,
     )
 
 
@@ -89,20 +91,22 @@ def format_findings(findings: Sequence[Finding], where: str, width: int, *, colo
     )
 
     def line(label: str, lines: list[str], **style: Any) -> str:
-        head = label.ljust(len(_INDENT))
-        return (typer.style(head, **style) if colored else head) + f"\n{_INDENT}".join(lines)
+        padded_label = label.ljust(len(_INDENT))
+        return (
+            typer.style(padded_label, **style) if colored else padded_label
+        ) + f"\n{_INDENT}".join(lines)
 
     paragraphs = []
     for finding in findings:
-        problem = wrapper.wrap(printable(f"{finding.problem} [{finding.check}]"))
+        problem_lines = wrapper.wrap(printable(f"{finding.problem} [{finding.check}]"))
         lines = [
-            line(finding.severity.upper(), problem, fg=_COLORS[finding.severity], bold=True),
+            line(finding.severity.upper(), problem_lines, fg=_COLORS[finding.severity], bold=True),
             line("  why", wrapper.wrap(finding.impact), dim=True),
             line("  do", wrapper.wrap(printable(finding.remedy)), dim=True),
         ]
         if finding.command:
             lines.append(line("  run", [printable(finding.command)], dim=True))
         paragraphs.append("\n".join(lines))
-    counts = Counter(finding.severity for finding in findings)
-    summary = ", ".join(f"{severity}: {count}" for severity, count in counts.items())
+    counts_by_severity = Counter(finding.severity for finding in findings)
+    summary = ", ".join(f"{severity}: {count}" for severity, count in counts_by_severity.items())
     return "\n\n".join([*paragraphs, printable(f"{summary or 'nothing is wrong'} at {where}")])

@@ -107,10 +107,10 @@ async def _serve_sqs(endpoint: HttpEndpoint, keys_file: Path | None, target: Tar
         aclosing(SqsApplication(keys, connections_max)) as gateway,
     ):
         await keys.check_cluster_access()
-        with endpoint.listen() as listener:
-            url = endpoint.url(listener)
+        with endpoint.listen() as listening_socket:
+            url = endpoint.url(listening_socket)
             signature_status = "checked" if keys_file else "not checked"
-            async with serving_asgi(gateway, listener, endpoint.https, connections_max):
+            async with serving_asgi(gateway, listening_socket, endpoint.https, connections_max):
                 typer.echo(
                     f"SQS and SNS at {url} for the cluster at {target.bootstrap}; signatures are {signature_status}\n"
                     f"try: aws --endpoint-url {url} sqs create-queue --queue-name orders"

@@ -62,35 +62,37 @@ def run_pubsub_gateway(
     from streamlog.adapters import process
 
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    addresses, trust, sources = cluster.resolve_bootstrap_and_tls()
+    addresses, cluster_security, setting_sources = cluster.resolve_bootstrap_and_tls()
     if problem := _find_option_problem(
-        endpoint, project, trust, shares_token=bool(shared_token_file)
+        endpoint, project, cluster_security, shares_token=bool(shared_token_file)
     ):
         raise CommandFailed(problem, EXIT_USAGE)
     require_pubsub_extra()
     if shared_token_file:
-        trust = replace(trust, token_file=shared_token_file)
-        sources = {**sources, "token_file": "--shared-token-file"}
-    elif trust.uses_tls and not endpoint.https:
+        cluster_security = replace(cluster_security, token_file=shared_token_file)
+        setting_sources = {**setting_sources, "token_file": "--shared-token-file"}
+    elif cluster_security.uses_tls and not endpoint.https:
         print_note(
             "clients cannot log in without TLS, so a secured cluster will refuse their calls;"
             " give --https-cert-file or --shared-token-file"
         )
 
     async def main() -> None:
-        stop = process.stop_event_for_signals()
-        async with serving_pubsub(endpoint, addresses, trust, project, sources) as address:
+        stop_event = process.stop_event_for_signals()
+        async with serving_pubsub(
+            endpoint, addresses, cluster_security, project, setting_sources
+        ) as address:
             typer.echo(
                 f"{pubsub_connection_hint(address, has_tls=bool(endpoint.https))}\n"
                 f"  project {project} of the cluster at {addresses}\nCtrl-C stops it."
             )
-            await stop.wait()
+            await stop_event.wait()
 
     process.run_event_loop(main)
 
 
 def _find_option_problem(
-    endpoint: HttpEndpoint, project: str, trust: Security, *, shares_token: bool
+    endpoint: HttpEndpoint, project: str, cluster_security: Security, *, shares_token: bool
 ) -> str:
     """Return why the combination of options is invalid, or "" if it is valid."""
     if not re.fullmatch("[A-Za-z0-9_.:-]{1,100}", project):
@@ -102,7 +104,7 @@ def _find_option_problem(
         )
     if endpoint.https and shares_token:
         return "with --https-cert-file each client logs in itself; leave out --shared-token-file"
-    if (endpoint.https or shares_token) and not trust.uses_tls:
+    if (endpoint.https or shares_token) and not cluster_security.uses_tls:
         option = "--shared-token-file" if shares_token else "--https-cert-file"
         return f"{option} needs a secured cluster that checks the logins; give --ca-file or --tls"
     return ""
@@ -147,9 +149,14 @@ async def serving_pubsub(
     from streamlog.gateways.pubsub.service import grpc_handlers
 
     def connect(token: str | None) -> Client:
-        login = trust if token is None else Security(ca_file=trust.ca_file, tls=True, token=token)
+        client_security = (
+            trust if token is None else Security(ca_file=trust.ca_file, tls=True, token=token)
+        )
         return Client(
-            bootstrap, client_id="pubsub-gateway", policy=command_call_policy(), security=login
+            bootstrap,
+            client_id="pubsub-gateway",
+            policy=command_call_policy(),
+            security=client_security,
         )
 
     try:
@@ -167,12 +174,12 @@ async def serving_pubsub(
         stack.push_async_callback(
             cancel_and_wait, start_background(clients.log.flush_forever(), "log")
         )
-        methods = grpc_handlers(clients, project)
+        method_handlers = grpc_handlers(clients, project)
         address = f"{host}:{endpoint.port}"
         try:
             port = await stack.enter_async_context(
                 serving_grpc_gateway(
-                    methods, address, endpoint.https, clients.user_of, connections_max
+                    method_handlers, address, endpoint.https, clients.user_of, connections_max
                 )
             )
         except OSError as error:

@@ -53,9 +53,12 @@ async def list_groups(
         group_listings = await admin.list_groups()
         if not lag:
             return [_group_listing_row(listing) for listing in group_listings]
-        limit = asyncio.Semaphore(CONCURRENT_DESCRIBES_MAX)
+        describe_semaphore = asyncio.Semaphore(CONCURRENT_DESCRIBES_MAX)
         descriptions = await asyncio.gather(
-            *(_describe_if_available(admin, listing.name, limit) for listing in group_listings)
+            *(
+                _describe_if_available(admin, listing.name, describe_semaphore)
+                for listing in group_listings
+            )
         )
         return [
             _group_listing_row(listing)
@@ -86,14 +89,14 @@ def _group_listing_row(listing: GroupListing) -> dict[str, Any]:
 
 
 async def _describe_if_available(
-    admin: Admin, name: str, limit: asyncio.Semaphore
+    admin: Admin, group_name: str, describe_semaphore: asyncio.Semaphore
 ) -> GroupDescription | None:
     """Describe a consumer group. Return None if it is gone or its coordinator does not answer."""
     from streamlog.client import ClientError, GroupUnknown
 
-    async with limit:
+    async with describe_semaphore:
         try:
-            return await admin.describe_group(name)
+            return await admin.describe_group(group_name)
         except GroupUnknown:
             return None
         except ClientError as error:

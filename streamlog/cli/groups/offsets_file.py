@@ -22,7 +22,7 @@ from typing import Any, Final
 from streamlog.cli.places import OffsetsByPartition
 from streamlog.files.small_files import UnusableFile, decode_text
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
-from streamlog.model.csv_escaping import TEXT_PREFIX
+from streamlog.model.csv_escaping import CSV_ESCAPE_PREFIX
 from streamlog.model.position_specs import OFFSET_MAX
 
 FILE_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -99,7 +99,7 @@ def _parse_csv_rows(text: str, source_name: str) -> Iterator[tuple[str, dict[str
             line_label = f"line {reader.line_num}"
             if not any(cell.strip() for cell in cells) or cells[0].lstrip().startswith("#"):
                 continue
-            values = [cell.strip().removeprefix(TEXT_PREFIX) for cell in cells]
+            values = [cell.strip().removeprefix(CSV_ESCAPE_PREFIX) for cell in cells]
             if columns is None:
                 columns = [value.lower() for value in values]
                 if set(COLUMNS) <= set(columns):

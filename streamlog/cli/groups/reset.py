@@ -1,4 +1,7 @@
-"""The `streamlog group reset` command, which moves a running or stopped consumer group."""
+"""The `streamlog group reset` command, which sets a consumer group's committed offsets.
+
+The group may be running or stopped.
+"""
 
 from __future__ import annotations
 
@@ -105,8 +108,8 @@ async def reset_offsets(
     from streamlog.client.operate.places import plan_offset_reset
 
     execute = execute and not dry_run
-    options = {"--to": to, "--shift": shift, "--from-file": from_file}
-    given_options = [name for name, value in options.items() if value is not None]
+    position_options = {"--to": to, "--shift": shift, "--from-file": from_file}
+    given_options = [name for name, value in position_options.items() if value is not None]
     if len(given_options) != 1:
         problem = (
             f"{' and '.join(given_options)} cannot be combined"
@@ -141,12 +144,12 @@ async def reset_offsets(
             f"there is nothing to set: {group} has no committed offsets or subscriptions "
             "there; name topics with --topic"
         )
-    bounds = await fetch_log_bounds(admin, partition_keys)
+    log_bounds = await fetch_log_bounds(admin, partition_keys)
     new_offsets: OffsetsByPartition
     if shift_amount is not None:
         new_offsets = shifted_offsets(group_partitions, partition_keys, shift_amount)
     elif position is not None:
-        new_offsets = await resolve_position_to_offsets(admin, target, position, bounds)
+        new_offsets = await resolve_position_to_offsets(admin, target, position, log_bounds)
     else:
         new_offsets = (
             {partition_key: file_offsets[partition_key] for partition_key in partition_keys}
@@ -154,9 +157,9 @@ async def reset_offsets(
             else {}
         )
     if shift_amount is None:
-        check_offsets_in_range(new_offsets, bounds)
+        check_offsets_in_range(new_offsets, log_bounds)
     elif clamped_count := sum(
-        clamp_offset(offset, bounds[partition_key]) != offset
+        clamp_offset(offset, log_bounds[partition_key]) != offset
         for partition_key, offset in new_offsets.items()
     ):
         print_note(
@@ -164,17 +167,17 @@ async def reset_offsets(
             f"{format_count(clamped_count, 'partition')}"
         )
 
-    rows = plan_offset_reset(group_partitions, bounds, new_offsets)
-    changes = {
+    rows = plan_offset_reset(group_partitions, log_bounds, new_offsets)
+    changed_offsets = {
         (row["topic"], row["partition"]): row["new_offset"]
         for row in rows
         if row["offset"] != row["new_offset"]
     }
     epoch = None
-    if changes and execute:
-        epoch = await _reset_committed_offsets(admin, group, changes, create=create)
-    summary = f"{'set' if execute else 'would set'} {format_count(len(changes), 'committed offset')} of {group}"
-    if not changes:
+    if changed_offsets and execute:
+        epoch = await _reset_committed_offsets(admin, group, changed_offsets, create=create)
+    summary = f"{'set' if execute else 'would set'} {format_count(len(changed_offsets), 'committed offset')} of {group}"
+    if not changed_offsets:
         summary = f"{group} is there already"
     print_result(
         "\n".join([*([format_table(rows)] if rows else []), summary]),
@@ -182,12 +185,12 @@ async def reset_offsets(
             "group": group,
             "dry_run": not execute,
             "epoch": epoch,
-            "changed": len(changes),
+            "changed": len(changed_offsets),
             "partitions": rows,
         },
         output,
     )
-    if changes and not execute:
+    if changed_offsets and not execute:
         typer.echo("nothing was changed; add --yes to apply it", err=True)
 
 
@@ -254,14 +257,14 @@ def check_offsets_in_range(wanted: OffsetsByPartition, bounds: BoundsByPartition
 
 
 async def _reset_committed_offsets(
-    admin: Admin, group: str, changes: dict[tuple[str, int], int], *, create: bool
+    admin: Admin, group: str, changed_offsets: dict[tuple[str, int], int], *, create: bool
 ) -> int:
     """Reset the group's committed offsets, and return its epoch. Raises CommandFailed or ClientError."""
     from streamlog.client import ClientError
 
     with with_error_advice():
         try:
-            return await admin.reset_group_offsets(group, changes, create=create)
+            return await admin.reset_group_offsets(group, changed_offsets, create=create)
         except ClientError as error:
             # Staged offsets have the same reason, with their own advice and no count of members.
             if error.reason == "GROUP_NOT_EMPTY" and "value" in error.metadata:

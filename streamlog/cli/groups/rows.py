@@ -129,12 +129,12 @@ def partition_lag_row(partition: GroupPartitionLag) -> dict[str, Any]:
 
 def group_as_csv(group: GroupDescription) -> str:
     """Return CSV with a header and one line per partition, for `group reset --from-file`."""
-    text = io.StringIO()
-    writer = csv.DictWriter(text, CSV_COLUMNS, extrasaction="ignore", lineterminator="\n")
+    csv_buffer = io.StringIO()
+    writer = csv.DictWriter(csv_buffer, CSV_COLUMNS, extrasaction="ignore", lineterminator="\n")
     writer.writeheader()
     for row in map(partition_lag_row, group.partitions):
         writer.writerow({name: escape_csv_cell(value) for name, value in row.items()})
-    return text.getvalue()
+    return csv_buffer.getvalue()
 
 
 def format_group_summary(group: GroupDescription) -> str:
@@ -209,16 +209,16 @@ def group_as_text(
     group: GroupDescription, blocking_transactions: Sequence[BlockingTransaction] = ()
 ) -> str:
     """Return the full description of a consumer group as text."""
-    row = group_as_json(group)
+    group_json = group_as_json(group)
     sections = [
         format_group_summary(group),
         "\n".join(format_group_problems(group, blocking_transactions)),
     ]
-    if row["members"]:
-        sections.append(format_table(row["members"], MEMBER_COLUMNS))
-    if row["partitions"]:
-        sections.append(format_table(row["partitions"], PARTITION_COLUMNS))
-    if row["rebalances"]:
+    if group_json["members"]:
+        sections.append(format_table(group_json["members"], MEMBER_COLUMNS))
+    if group_json["partitions"]:
+        sections.append(format_table(group_json["partitions"], PARTITION_COLUMNS))
+    if group_json["rebalances"]:
         columns = ["at_ms", "epoch", "cause", "member", "detail"]
-        sections.append(format_table(row["rebalances"][::-1], columns))
+        sections.append(format_table(group_json["rebalances"][::-1], columns))
     return "\n\n".join(filter(None, sections))

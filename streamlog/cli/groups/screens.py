@@ -36,24 +36,24 @@ def _truncated_table(rows: Rows, rows_max: int, columns: list[str] | None = None
 
 
 def make_list_renderer(
-    output: OutputFormat, kind: str = "group"
+    output: OutputFormat, item_noun: str = "group"
 ) -> Callable[[Rows, float, int | None], str]:
     """Return the function that formats each refresh of a list for `--watch`.
 
-    `kind` names what is listed. The default is consumer groups.
+    `item_noun` names what is listed. The default is consumer groups.
     """
 
     def draw(rows: Rows, at_s: float, height: int | None) -> str:
         timestamp = format_utc_time(int(at_s * 1_000))
         if output is OutputFormat.JSON:
-            return json_line({"at": timestamp, f"{kind}s": rows})
+            return json_line({"at": timestamp, f"{item_noun}s": rows})
         if height is None:
             lines = [
-                f"{timestamp} {row[kind]} {format_log_fields({column: row[column] for column in row if column != kind})}"
+                f"{timestamp} {row[item_noun]} {format_log_fields({column: row[column] for column in row if column != item_noun})}"
                 for row in rows
             ]
-            return "\n".join(lines or [f"{timestamp} no {kind}s"])
-        table_text = _truncated_table(rows, height - 4) if rows else f"no {kind}s"
+            return "\n".join(lines or [f"{timestamp} no {item_noun}s"])
+        table_text = _truncated_table(rows, height - 4) if rows else f"no {item_noun}s"
         return f"{timestamp}  Ctrl-C ends\n\n{table_text}"
 
     return draw
@@ -74,17 +74,17 @@ class GroupWatchRenderer:
         timestamp = format_utc_time(int(at_s * 1_000))
         if self._output is OutputFormat.JSON:
             return json_line({"at": timestamp, **group_as_json(group)})
-        rates = self._update_lag_rates(group, at_s)
+        lag_rates_by_partition = self._update_lag_rates(group, at_s)
         if height is None:
-            return "\n".join(_format_lag_log_lines(group, timestamp, rates))
-        findings = format_group_problems(group)
+            return "\n".join(_format_lag_log_lines(group, timestamp, lag_rates_by_partition))
+        problem_lines = format_group_problems(group)
         header_lines = [
             f"{timestamp}  Ctrl-C ends",
             *format_group_summary(group).splitlines(),
-            *findings[:LINES_MIN],
+            *problem_lines[:LINES_MIN],
         ]
-        if len(findings) > LINES_MIN:
-            header_lines.append(f"! and {len(findings) - LINES_MIN} more")
+        if len(problem_lines) > LINES_MIN:
+            header_lines.append(f"! and {len(problem_lines) - LINES_MIN} more")
         partitions_by_lag = sorted(
             group.partitions,
             key=lambda partition: (
@@ -96,7 +96,9 @@ class GroupWatchRenderer:
         rows = [
             {
                 **partition_lag_row(partition),
-                "change": _format_lag_rate(rates.get((partition.topic, partition.partition))),
+                "change": _format_lag_rate(
+                    lag_rates_by_partition.get((partition.topic, partition.partition))
+                ),
             }
             for partition in partitions_by_lag
         ]
@@ -110,28 +112,33 @@ class GroupWatchRenderer:
         self, group: GroupDescription, at_s: float
     ) -> dict[tuple[str, int], float]:
         """Return each partition's change of lag in offsets per second. Falling lag is negative."""
-        lags = {
+        lags_by_partition = {
             (partition.topic, partition.partition): partition.lag_records
             for partition in group.partitions
             if partition.lag_records is not None
         }
-        (previous_at_s, previous_lags), self._previous_lags = self._previous_lags, (at_s, lags)
+        (previous_at_s, previous_lags), self._previous_lags = (
+            self._previous_lags,
+            (at_s, lags_by_partition),
+        )
         return {
             partition_key: (lag - previous_lags[partition_key]) / (at_s - previous_at_s)
-            for partition_key, lag in lags.items()
+            for partition_key, lag in lags_by_partition.items()
             if partition_key in previous_lags and at_s > previous_at_s
         }
 
 
 def _format_lag_log_lines(
-    group: GroupDescription, timestamp: str, rates: dict[tuple[str, int], float]
+    group: GroupDescription, timestamp: str, lag_rates_by_partition: dict[tuple[str, int], float]
 ) -> list[str]:
     """Return a log line for the consumer group, and one for each partition that lags."""
     group_fields = {
         "members": len(group.members),
         "lag_records": group.lag_records,
         "lag_seconds": group.lag_seconds,
-        "change": _format_lag_rate(sum(rates.values())) if rates else None,
+        "change": _format_lag_rate(sum(lag_rates_by_partition.values()))
+        if lag_rates_by_partition
+        else None,
         "findings": len(group.findings),
     }
     lines = [f"{timestamp} {group.name} {group.phase.value} {format_log_fields(group_fields)}"]

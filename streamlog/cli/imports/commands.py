@@ -1,4 +1,4 @@
-"""The options of `streamlog import kafka`."""
+"""Declares the `streamlog import` commands, and handles the options of `streamlog import kafka`."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.settings.topic import TOPIC_SETTINGS
 
-NOTES_REMEMBERED: Final = 20_000
-"""How many notes are remembered, so that each is printed only once."""
+PRINTED_NOTES_CACHE_SIZE: Final = 20_000
+"""How many distinct notes for the user an import remembers, so that it prints each of them only once."""
 
 
 def import_kafka(
@@ -126,29 +126,31 @@ def import_kafka(
     except ValueError:
         raise CommandFailed(f"--from {source!r} is not host:port,host:port", EXIT_USAGE) from None
     try:
-        security = security_settings(from_config) if from_config else {}
+        kafka_security_settings = security_settings(from_config) if from_config else {}
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None
     from streamlog.cli.imports.report import run_import
     from streamlog.tools.kafka_import.partition_copy import ToleratedImportProblems
     from streamlog.tools.kafka_import.session import ImportRequest
 
-    @lru_cache(NOTES_REMEMBERED)
+    @lru_cache(PRINTED_NOTES_CACHE_SIZE)
     def note(text: str) -> None:
         erase_progress = "\r\x1b[K" if sys.stderr.isatty() else ""
         typer.echo(f"{erase_progress}note: {escape_multiline_text(text)}", err=True)
 
     request = ImportRequest(
         addresses,
-        security,
+        kafka_security_settings,
         topics=sorted(set(topics)),
         groups=sorted(set(groups or ())),
         settings=parse_setting_pairs(config or [], TOPIC_SETTINGS),
         replication_factor=replication_factor,
         tolerance=ToleratedImportProblems(note, skip_deleted, skip_invalid, allow_mixed),
     )
-    work = run_import(request, target, dry_run=dry_run, follow=follow, finish=finish, output=output)
-    run_command(work, target)
+    import_coroutine = run_import(
+        request, target, dry_run=dry_run, follow=follow, finish=finish, output=output
+    )
+    run_command(import_coroutine, target)
 
 
 IMPORT = CommandGroup(

@@ -33,8 +33,11 @@ from streamlog.tools.rabbitmq_import.plan import DEFINITION_KINDS, RabbitImportP
 if TYPE_CHECKING:
     from streamlog.tools.rabbitmq_import.definitions import Definitions
 
-SUBJECTS_SHOWN_MAX: Final = 50
-"""The most subjects that the text shows under one heading. The JSON output has all of them."""
+ITEMS_PER_HEADING_MAX: Final = 50
+"""The most items, such as queues or users, that the import's report lists under one heading.
+
+The JSON output has all of them.
+"""
 
 
 class PolicyChoice(StrEnum):
@@ -134,27 +137,37 @@ def _read_definitions_file(file: Path, vhost: str | None) -> Definitions:
         raise CommandFailed(f"{name} {error}", EXIT_USAGE) from error
 
 
-def _plan_as_text(plan: RabbitImportPlan, state: str) -> str:
-    sections = {
+def _plan_as_text(plan: RabbitImportPlan, displayed_state: str) -> str:
+    items_by_heading = {
         "These would be created.": [step.label for step in plan.steps if step.state == "new"],
-        **{explanation: list(subjects) for explanation, subjects in plan.remarks.items()},
+        **{explanation: list(item_labels) for explanation, item_labels in plan.remarks.items()},
         "These cannot be created.": [
             f"{step.label}: {step.error}" for step in plan.steps if step.error
         ],
     }
     paragraphs = []
-    for heading, subjects in sections.items():
-        lines = [f"  {printable(subject)}" for subject in subjects[:SUBJECTS_SHOWN_MAX]]
-        if len(subjects) > SUBJECTS_SHOWN_MAX:
-            lines.append(f"  and {len(subjects) - SUBJECTS_SHOWN_MAX:,} more, which -o json lists")
+    for heading, subjects in items_by_heading.items():
+        lines = [f"  {printable(item_label)}" for item_label in subjects[:ITEMS_PER_HEADING_MAX]]
+        if len(subjects) > ITEMS_PER_HEADING_MAX:
+            lines.append(
+                f"  and {len(subjects) - ITEMS_PER_HEADING_MAX:,} more, which -o json lists"
+            )
         if lines:
             paragraphs.append(
                 "\n".join([textwrap.fill(heading, 100, break_on_hyphens=False), *lines])
             )
-    counts = Counter[tuple[str, str]]((step.kind, step.state) for step in plan.steps)
-    states = state, "existing", "failed"
+    counts_by_kind_and_state = Counter[tuple[str, str]](
+        (step.kind, step.state) for step in plan.steps
+    )
+    state_columns = displayed_state, "existing", "failed"
     rows = [
-        {"kind": kind, **{step_state: counts[kind, step_state] for step_state in states}}
+        {
+            "kind": kind,
+            **{
+                step_state: counts_by_kind_and_state[kind, step_state]
+                for step_state in state_columns
+            },
+        }
         for kind in DEFINITION_KINDS
     ]
     return "\n\n".join([*paragraphs, format_table(rows)])
@@ -167,8 +180,8 @@ def _plan_as_json(plan: RabbitImportPlan) -> dict[str, Any]:
             for step in plan.steps
         ],
         "remarks": [
-            {"explanation": explanation, "subjects": list(subjects)}
-            for explanation, subjects in plan.remarks.items()
+            {"explanation": explanation, "subjects": list(item_labels)}
+            for explanation, item_labels in plan.remarks.items()
         ],
     }
 

@@ -36,9 +36,9 @@ class _ImportProgress(ProgressDisplay):
         self.trouble = importer.stall_reason
 
     def render_line(self, now_s: float) -> str:
-        copies = self._importer.copies.values()
-        self.records = sum(copy.records for copy in copies)
-        self.size_bytes = sum(copy.size_bytes for copy in copies)
+        partition_copies = self._importer.copies.values()
+        self.records = sum(partition_copy.records for partition_copy in partition_copies)
+        self.size_bytes = sum(copy.size_bytes for copy in partition_copies)
         line = f"lag {self._importer.lag:,}; {super().render_line(now_s)}"
         if (
             not sys.stderr.isatty()
@@ -60,7 +60,7 @@ async def run_import(
     output: OutputFormat,
 ) -> None:
     """Run `streamlog import kafka`. Raises CommandFailed or ClientError."""
-    note = request.tolerance.note
+    print_import_note = request.tolerance.note
     async with plan_import(
         request, target.client_arguments(), command_call_policy()
     ) as import_plan:
@@ -73,23 +73,23 @@ async def run_import(
             )
         else:
             echo(text, err=True)
-        for plan in import_plan.plans:
-            for remark in plan.settings.notes:
-                note(f"{plan.name}: {remark}")
+        for topic_plan in import_plan.plans:
+            for remark in topic_plan.settings.notes:
+                print_import_note(f"{topic_plan.name}: {remark}")
         if dry_run:
             return
         async with _ImportProgress(importer):
             await (importer.finish() if finish else importer.catch_up())
         _print_result(importer, request.topics, finish, output)
         if follow and not finish:
-            note("following the source; after Ctrl-C, run the same command to resume")
+            print_import_note("following the source; after Ctrl-C, run the same command to resume")
             async with _ImportProgress(importer):
                 await importer.follow()
 
 
 def _topic_plan_row(plan: TopicImportPlan) -> Row:
     settings = TopicConfig.from_overrides(plan.settings.final).overrides()
-    words = " ".join(
+    settings_text = " ".join(
         f"{key}={format_for_display(TOPIC_SETTINGS, key, value)}" for key, value in settings.items()
     )
     return {
@@ -97,14 +97,14 @@ def _topic_plan_row(plan: TopicImportPlan) -> Row:
         "partitions": plan.source_topic.partitions,
         "action": "resume" if plan.resumes else "begin",
         "lag": plan.lag,
-        "settings": Cell(settings, words or None),
+        "settings": Cell(settings, settings_text or None),
     }
 
 
 def _print_result(
     importer: KafkaImporter, topics: Sequence[str], is_finished: bool, output: OutputFormat
 ) -> None:
-    record_count = sum(copy.records for copy in importer.copies.values())
+    record_count = sum(partition_copy.records for partition_copy in importer.copies.values())
     lines = [f"copied {format_count(record_count, 'record')}; lag {importer.lag}"]
     lines += [f"group {name!r} is {state}" for name, state in importer.groups.items()]
     if is_finished:
@@ -114,11 +114,11 @@ def _print_result(
         ]
     else:
         lines += ["to switch: stop Kafka's producers and consumers, and run this with --finish"]
-    groups = {name: state.name.lower() for name, state in importer.groups.items()}
-    content = {
+    states_by_group = {name: state.name.lower() for name, state in importer.groups.items()}
+    json_result = {
         "records": record_count,
         "lag": importer.lag,
-        "groups": groups,
+        "groups": states_by_group,
         "finished": is_finished,
     }
-    print_result("\n".join(lines), content, output)
+    print_result("\n".join(lines), json_result, output)

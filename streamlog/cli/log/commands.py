@@ -68,35 +68,39 @@ def dump_log(
     as_json = as_json or output is OutputFormat.JSON
     for file in files_to_dump(paths, everything=everything):
         path = file.path
-        for part in dump_file(file, records=records):
-            if isinstance(part, dict):
-                echo(json.dumps({"file": str(path)} | part) if as_json else _batch_as_text(part))
+        for batch_or_heading in dump_file(file, records=records):
+            if isinstance(batch_or_heading, dict):
+                echo(
+                    json.dumps({"file": str(path)} | batch_or_heading)
+                    if as_json
+                    else _batch_as_text(batch_or_heading)
+                )
             elif not as_json:
-                echo(f"{path}: {part}")
+                echo(f"{path}: {batch_or_heading}")
 
 
-def _batch_as_text(line: dict[str, Any]) -> str:
-    records = line.pop("values", None)
-    order = line.pop("order", None)
-    event = line.pop("transaction", None)
-    head = "  ".join(f"{name} {value}" for name, value in line.items())
-    if event is not None:
-        text = "{event} of producer {producer_id}, epoch {producer_epoch}"
-        if "serial" in event:
-            text += ", number {serial} of {transactional_id}"
-        return f"{head}\n    transaction: {printable(text.format_map(event))}"
-    if order is not None:
-        steps = (
-            template.format(order[name])
+def _batch_as_text(batch_fields: dict[str, Any]) -> str:
+    records = batch_fields.pop("values", None)
+    cleaning_order = batch_fields.pop("order", None)
+    transaction_event = batch_fields.pop("transaction", None)
+    header_line = "  ".join(f"{name} {value}" for name, value in batch_fields.items())
+    if transaction_event is not None:
+        transaction_template = "{event} of producer {producer_id}, epoch {producer_epoch}"
+        if "serial" in transaction_event:
+            transaction_template += ", number {serial} of {transactional_id}"
+        return f"{header_line}\n    transaction: {printable(transaction_template.format_map(transaction_event))}"
+    if cleaning_order is not None:
+        order_descriptions = (
+            template.format(cleaning_order[name])
             for name, template in _CLEANING_ORDER_TEMPLATES.items()
-            if order.get(name)
+            if cleaning_order.get(name)
         )
-        return f"{head}\n    order: {', '.join(steps)}"
+        return f"{header_line}\n    order: {', '.join(order_descriptions)}"
     if records is None:
-        return head
+        return header_line
     return "\n".join(
         [
-            head,
+            header_line,
             *(
                 printable(f"    {record['offset']}  {record['key']}  {record['value']}")
                 for record in records

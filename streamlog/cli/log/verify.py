@@ -39,8 +39,8 @@ def verify_paths(paths: list[Path], output: OutputFormat) -> None:
         f"{format_count(len(findings), 'finding')}, {format_size(verification.read_bytes)} read: "
     )
     summary += ", ".join(f"{count} {verdict}" for verdict, count in counts_by_verdict.items())
-    content = {"files": rows, "sum": counts_by_verdict, "read_bytes": verification.read_bytes}
-    print_result(f"{format_table(rows)}\n{summary}", content, output)
+    json_result = {"files": rows, "sum": counts_by_verdict, "read_bytes": verification.read_bytes}
+    print_result(f"{format_table(rows)}\n{summary}", json_result, output)
     if damaged_count := counts[FileCheckStatus.DAMAGED]:
         raise CommandFailed(
             f"{damaged_count} of {format_count(len(findings), 'finding')} "

@@ -29,8 +29,8 @@ if TYPE_CHECKING:
 _COLUMNS: Final = ("source_kind", "source", "destination_kind", "destination", "key", "arguments")
 
 
-def _name_option(flag: str, meaning: str) -> Any:
-    return typer.Option(flag, metavar="NAME", help=meaning)
+def _name_option(flag: str, help_text: str) -> Any:
+    return typer.Option(flag, metavar="NAME", help=help_text)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -119,7 +119,7 @@ async def create_binding(
     With --from-topic, each new record of the topic is published to the exchange, with its key as the
     routing key. A binding from or to a topic works only while you keep your permissions on both ends.
     """
-    description, binding_ends = binding.description_and_arguments()
+    description, binding_fields = binding.description_and_arguments()
     parsed_arguments = parse_amqp_arguments(binding.arguments)
     source = binding.source
     key = binding.key
@@ -138,12 +138,12 @@ async def create_binding(
             existing_binding.owner
             for existing_binding in bindings
             if existing_binding.arguments == parsed_arguments
-            and binding_ends.items() <= asdict(existing_binding).items()
+            and binding_fields.items() <= asdict(existing_binding).items()
         ]
 
     previous_owners = await owners()
     was_created = await admin.declare_binding(
-        **binding_ends, vhost=vhost, arguments=parsed_arguments
+        **binding_fields, vhost=vhost, arguments=parsed_arguments
     )
     print_declaration_result(
         f"the {description}", output, created=was_created, owners=previous_owners + await owners()
@@ -167,10 +167,10 @@ async def delete_binding(
 
     Give the options with which it was created. The destination keeps the messages that it has.
     """
-    description, binding_ends = binding.description_and_arguments()
+    description, binding_fields = binding.description_and_arguments()
     parsed_arguments = parse_amqp_arguments(binding.arguments)
     if not await admin.delete_binding(
-        **binding_ends, vhost=binding.vhost, arguments=parsed_arguments
+        **binding_fields, vhost=binding.vhost, arguments=parsed_arguments
     ):
         raise CommandFailed(
             f"the virtual host {binding.vhost!r} has no {description}; the key and the arguments must be"
@@ -179,11 +179,14 @@ async def delete_binding(
     print_result(f"deleted the {description}", {"deleted": True}, output)
 
 
-def _require_one_queue_exchange_or_topic(prefix: str, *names: str | None) -> tuple[str, str]:
+def _require_one_queue_exchange_or_topic(option_prefix: str, *names: str | None) -> tuple[str, str]:
     """Return the kind and name of the one queue, exchange or topic given. Raises CommandFailed."""
-    kinds = zip((QUEUE, EXCHANGE, TOPIC), names, strict=True)
-    if len(given_names := [(kind, name) for kind, name in kinds if name is not None]) != 1:
-        error_message = f"give exactly one of {prefix}queue, {prefix}exchange and {prefix}topic"
+    kind_and_name_pairs = zip((QUEUE, EXCHANGE, TOPIC), names, strict=True)
+    if (
+        len(given_names := [(kind, name) for kind, name in kind_and_name_pairs if name is not None])
+        != 1
+    ):
+        error_message = f"give exactly one of {option_prefix}queue, {option_prefix}exchange and {option_prefix}topic"
         raise CommandFailed(error_message, EXIT_USAGE)
     return given_names[0]
 

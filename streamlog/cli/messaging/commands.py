@@ -1,4 +1,4 @@
-"""The table of the `streamlog messaging` commands."""
+"""Declares the `streamlog messaging` command group, with its subcommands."""
 
 from __future__ import annotations
 

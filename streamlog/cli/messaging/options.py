@@ -61,8 +61,8 @@ def parse_amqp_arguments(
     """Parse the NAME=VALUE pairs of `--argument`. If `allowed_names` is not empty, refuse all other names."""
     arguments: dict[str, Any] = {}
     for argument_text in argument_texts or ():
-        name, equals, value_text = argument_text.partition("=")
-        if not (name and equals) or name in arguments:
+        name, equals_sign, value_text = argument_text.partition("=")
+        if not (name and equals_sign) or name in arguments:
             error_message = (
                 f"--argument is {argument_text!r}; give NAME=VALUE, and each name only once"
             )
@@ -129,9 +129,11 @@ def print_listing(
 
     The table has a `problems` column only if one of the objects has a problem.
     """
-    problems = ["problems"] * any(getattr(description, "problems", None) for description in found)
+    problem_columns = ["problems"] * any(
+        getattr(description, "problems", None) for description in found
+    )
     rows = list(map(description_to_row, found))
-    print_rows(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
+    print_rows(rows, output, none=f"there are no {noun}", columns=[*columns, *problem_columns])
 
 
 def format_total_count(counts: Sequence[int | None], noun: str) -> str:

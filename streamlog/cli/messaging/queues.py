@@ -131,9 +131,11 @@ async def purge_queue(
     action = f"purge {await _queue_confirmation_text(admin, vhost, name)}"
     if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
-    messages = await admin.purge_messaging_queue(name, vhost=vhost)
+    message_count = await admin.purge_messaging_queue(name, vhost=vhost)
     print_result(
-        f"dropped {format_count(messages, 'message')} from {name!r}", {"messages": messages}, output
+        f"dropped {format_count(message_count, 'message')} from {name!r}",
+        {"messages": message_count},
+        output,
     )
 
 
@@ -156,11 +158,11 @@ async def delete_queue(
     action = f"delete {await _queue_confirmation_text(admin, vhost, name)}"
     if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
-    messages = await admin.delete_messaging_queue(
+    message_count = await admin.delete_messaging_queue(
         name, vhost=vhost, if_unused=if_unused, if_empty=if_empty
     )
-    text = f"deleted the queue {name!r} in {vhost!r} with {format_count(messages, 'ready message')}"
-    print_result(text, {"messages": messages}, output)
+    text = f"deleted the queue {name!r} in {vhost!r} with {format_count(message_count, 'ready message')}"
+    print_result(text, {"messages": message_count}, output)
 
 
 async def _queue_confirmation_text(admin: Admin, vhost: str, name: str) -> str:
@@ -174,10 +176,10 @@ async def _queue_confirmation_text(admin: Admin, vhost: str, name: str) -> str:
             f"the queue {name!r} is exclusive to one connection, and is deleted with it:"
             f" 'streamlog messaging connection close {queue.exclusive_to}'"
         )
-    counts = "whose messages cannot be counted now"
+    counts_text = "whose messages cannot be counted now"
     if queue.ready is not None and queue.consumers is not None:
-        counts = f"{format_count(queue.ready, 'ready message')}, {format_count(queue.consumers, 'consumer')}"
-    return f"the queue {name!r} in {vhost!r} ({counts})"
+        counts_text = f"{format_count(queue.ready, 'ready message')}, {format_count(queue.consumers, 'consumer')}"
+    return f"the queue {name!r} in {vhost!r} ({counts_text})"
 
 
 COMMANDS = CommandGroup(

@@ -74,10 +74,10 @@ async def delete_vhost(
     if (vhost := vhosts_by_name.get(name)) is None:
         advice = unknown_name_hint("messaging vhost", name, list(vhosts_by_name))
         raise CommandFailed(f"there is no virtual host {name!r}; {advice}")
-    contents = f"{format_count(vhost.exchanges, 'exchange')}, {format_count(vhost.queues, 'queue')}"
-    description = (
-        f"the virtual host {name!r} with {contents} and {await _message_count_text(admin, vhost)}"
+    contents_text = (
+        f"{format_count(vhost.exchanges, 'exchange')}, {format_count(vhost.queues, 'queue')}"
     )
+    description = f"the virtual host {name!r} with {contents_text} and {await _message_count_text(admin, vhost)}"
     action = f"delete {description}"
     if not await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
         return
@@ -94,11 +94,11 @@ async def _message_count_text(admin: Admin, vhost: VirtualHost) -> str:
         for exchange in await admin.list_exchanges(vhost=vhost.name)
         if exchange.name not in BUILT_IN_EXCHANGES
     ]
-    counts = [count for queue in queues for count in (queue.ready, queue.unacknowledged)]
-    counts += [exchange.delayed for exchange in exchanges]
+    message_counts = [count for queue in queues for count in (queue.ready, queue.unacknowledged)]
+    message_counts += [exchange.delayed for exchange in exchanges]
     if len(queues) < vhost.queues or len(exchanges) < vhost.exchanges:
-        counts.append(None)  # The user may not describe all of them.
-    return format_total_count(counts, "message")
+        message_counts.append(None)  # The user may not describe all of them.
+    return format_total_count(message_counts, "message")
 
 
 COMMANDS = CommandGroup(

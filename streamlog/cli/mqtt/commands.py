@@ -1,4 +1,4 @@
-"""The table of the `streamlog mqtt` commands."""
+"""Declares the `streamlog mqtt` command group, with its subcommands."""
 
 from __future__ import annotations
 

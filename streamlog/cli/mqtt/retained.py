@@ -80,16 +80,20 @@ async def delete_retained(
 
     Subscribers are not notified, and bound topics keep their records.
     """
-    count = await admin.delete_retained_messages(topic_filter, vhost=vhost, validate_only=True)
-    if not count:
+    message_count = await admin.delete_retained_messages(
+        topic_filter, vhost=vhost, validate_only=True
+    )
+    if not message_count:
         raise CommandFailed(
             f"no retained message in the virtual host {vhost!r} matches {topic_filter!r}"
         )
-    action = f"delete {format_count(count, 'retained message')} of {topic_filter!r}"
+    action = f"delete {format_count(message_count, 'retained message')} of {topic_filter!r}"
     if await confirm_or_preview(action, target, output, dry_run=dry_run, yes=yes):
-        count = await admin.delete_retained_messages(topic_filter, vhost=vhost)
+        message_count = await admin.delete_retained_messages(topic_filter, vhost=vhost)
         print_result(
-            f"deleted {format_count(count, 'retained message')}", {"messages": count}, output
+            f"deleted {format_count(message_count, 'retained message')}",
+            {"messages": message_count},
+            output,
         )
 
 

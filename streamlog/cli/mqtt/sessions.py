@@ -74,13 +74,16 @@ async def describe_session(
 ) -> None:
     """Show a session with its subscriptions."""
     row = _session_table_row(session := await _find_session(admin, vhost, owner, client_id))
-    filters = [{"subscription": text, "qos": qos} for text, qos in session.subscriptions.items()]
-    parts = (
+    subscription_rows = [
+        {"subscription": topic_filter, "qos": qos}
+        for topic_filter, qos in session.subscriptions.items()
+    ]
+    sections = (
         format_table([row], _COLUMNS),
         format_table([row], ("node_id", "partition", "expiry_ms", "expires_at_ms", "will_topic")),
-        format_table(filters) if filters else "it has no subscriptions",
+        format_table(subscription_rows) if subscription_rows else "it has no subscriptions",
     )
-    print_result(parts[0] if session.state == "shared" else "\n\n".join(parts), row, output)
+    print_result(sections[0] if session.state == "shared" else "\n\n".join(sections), row, output)
 
 
 async def delete_session(

@@ -22,7 +22,7 @@ from streamlog.node.process.resolved_settings import (
 )
 from streamlog.node.process.setting_names import ENVIRONMENT_PREFIX
 
-_IGNORED_OPTION = typer.Option(
+_IGNORED_SERVER_OPTION = typer.Option(
     help="Accepted for compatibility with 'streamlog server', and ignored.", hidden=True
 )
 
@@ -37,9 +37,9 @@ def show_settings(
         bool, typer.Option("--changed", help="Show only settings that differ from their default.")
     ] = False,
     output: OutputOption = OutputFormat.TABLE,
-    data_dir: Annotated[Path | None, _IGNORED_OPTION] = None,
-    log_format: Annotated[str | None, _IGNORED_OPTION] = None,
-    log_level: Annotated[str | None, _IGNORED_OPTION] = None,
+    data_dir: Annotated[Path | None, _IGNORED_SERVER_OPTION] = None,
+    log_format: Annotated[str | None, _IGNORED_SERVER_OPTION] = None,
+    log_level: Annotated[str | None, _IGNORED_SERVER_OPTION] = None,
     **settings: Any,
 ) -> None:
     """Show each setting of a node, and where it comes from.

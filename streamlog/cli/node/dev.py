@@ -40,15 +40,18 @@ if TYPE_CHECKING:
 
 NODES_DEFAULT = 3
 NODES_MAX = 9
-SLOW_START_S = 5.0
-"""If the start takes longer than this, the command prints where the nodes' logs are."""
+SLOW_START_NOTICE_S = 5.0
+"""How long `streamlog dev` waits for its nodes to start before it prints where their logs are."""
 KAFKA_LOGIN_PROPERTIES = (
     f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 )
 FIRST_PORT_DEFAULT = 9092
 FALLBACK_PUBSUB_PORT = 8681
-"""The port for Pub/Sub if its usual port is taken by the third node's MQTT listener on WebSocket."""
-WATCH_PAUSE_SECONDS = 0.5
+"""The port of the dev cluster's Pub/Sub gateway if one of the nodes listens on the usual port.
+
+With the default ports, the third node's listener for MQTT on WebSocket has that port.
+"""
+NODE_MONITOR_INTERVAL_SECONDS = 0.5
 KAFKA_LIKE_DEFAULTS = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
 """The node settings that make a development cluster create topics on first use, as Kafka does.
 
@@ -165,7 +168,7 @@ def _run_until_stopped(
         first_ports=first_ports_by_protocol,
         defaults=KAFKA_LIKE_DEFAULTS,
     )
-    warnings = KafkaClientWarningReader(map(cluster.log_of, cluster.addresses))
+    warning_reader = KafkaClientWarningReader(map(cluster.log_of, cluster.addresses))
 
     async def start() -> None:
         await cluster.start()
@@ -179,16 +182,16 @@ def _run_until_stopped(
                 print_note(f"could not create an API key with {cluster.password_file}: {error}")
 
     async def main() -> None:
-        stop = process.stop_event_for_signals()
+        stop_event = process.stop_event_for_signals()
         if stops_at_hangup := secure and signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:
-            process.on_reload_signal(stop.set)  # Remove the profile when the terminal closes.
-        profile = None
+            process.on_reload_signal(stop_event.set)  # Remove the profile when the terminal closes.
+        profile_name = None
         start_task = asyncio.ensure_future(start())
-        stop_task = asyncio.ensure_future(stop.wait())
+        stop_task = asyncio.ensure_future(stop_event.wait())
         try:
             first_completed = asyncio.FIRST_COMPLETED
             await asyncio.wait(
-                [start_task, stop_task], return_when=first_completed, timeout=SLOW_START_S
+                [start_task, stop_task], return_when=first_completed, timeout=SLOW_START_NOTICE_S
             )
             if not start_task.done() and not stop_task.done():
                 typer.echo(
@@ -198,7 +201,7 @@ def _run_until_stopped(
             if start_task.done():
                 start_task.result()
                 remove_dev_profiles(cluster)
-                profile = add_dev_profile(cluster) if secure else None
+                profile_name = add_dev_profile(cluster) if secure else None
                 async with AsyncExitStack() as stack:
                     lines = [
                         await serve_console(cluster, port + 3 * node_count, stack),
@@ -207,16 +210,16 @@ def _run_until_stopped(
                     if PUBSUB in protocols:
                         lines.append(await serve_pubsub(cluster, pubsub_port, stack))
                         if stops_at_hangup:  # The gateway's certificate has taken the signal.
-                            process.on_reload_signal(stop.set)
-                    lines.append(startup_text(cluster, profile, is_temporary=is_temporary))
+                            process.on_reload_signal(stop_event.set)
+                    lines.append(startup_text(cluster, profile_name, is_temporary=is_temporary))
                     typer.echo("\n".join(lines))
-                    await monitor_nodes(cluster, stop, warnings)
+                    await monitor_nodes(cluster, stop_event, warning_reader)
                     typer.echo("stopping")
         finally:
-            if profile:
+            if profile_name:
                 remove_dev_profiles(cluster)
-            for waiter in (start_task, stop_task):
-                waiter.cancel()
+            for task in (start_task, stop_task):
+                task.cancel()
             await asyncio.wait([start_task, stop_task])
             await cluster.stop()
 
@@ -252,9 +255,11 @@ async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) 
         return f"No Google Pub/Sub, because {missing_extra_error}"
     if any(f"{HOST}:{port}" in addresses.values() for addresses in cluster.listeners.values()):
         port = FALLBACK_PUBSUB_PORT
-    certs = cluster.certs / "node-1"
-    tls = (certs / "server.crt", certs / "server.key") if cluster.secure else None
-    address = await _start_server(pubsub.serving_pubsub, cluster, port, stack, tls)
+    certs_directory = cluster.certs / "node-1"
+    cert_and_key_paths = (
+        (certs_directory / "server.crt", certs_directory / "server.key") if cluster.secure else None
+    )
+    address = await _start_server(pubsub.serving_pubsub, cluster, port, stack, cert_and_key_paths)
     lines = [pubsub.pubsub_connection_hint(address, has_tls=cluster.secure)]
     if not address.endswith(f":{port}"):
         lines.append(f"(port {port} is not available)")
@@ -271,7 +276,7 @@ async def _start_server(
     cluster: LocalCluster,
     port: int,
     stack: AsyncExitStack,
-    tls: tuple[Path, Path] | None = None,
+    cert_and_key_paths: tuple[Path, Path] | None = None,
 ) -> str:
     """Start the console, the registry's REST API or the Pub/Sub gateway, and return its address.
 
@@ -279,7 +284,9 @@ async def _start_server(
     """
 
     async def serve(port: int) -> str:
-        server = server_factory(HttpEndpoint(HOST, port, tls), cluster.bootstrap, cluster.security)
+        server = server_factory(
+            HttpEndpoint(HOST, port, cert_and_key_paths), cluster.bootstrap, cluster.security
+        )
         return await stack.enter_async_context(server)
 
     try:
@@ -288,35 +295,43 @@ async def _start_server(
         return await serve(0)
 
 
-def startup_text(cluster: LocalCluster, profile: str | None, *, is_temporary: bool = False) -> str:
+def startup_text(
+    cluster: LocalCluster, profile_name: str | None, *, is_temporary: bool = False
+) -> str:
     """Return the start-up text, which says what is running and how to connect."""
-    nodes = cluster.addresses
-    target = f"--profile {profile}" if profile else f"--bootstrap {nodes[1]}"
-    ca = shlex.quote(str(cluster.ca_file))
-    token = shlex.quote(str(cluster.token_file))
+    addresses_by_node = cluster.addresses
+    connection_options = (
+        f"--profile {profile_name}" if profile_name else f"--bootstrap {addresses_by_node[1]}"
+    )
+    quoted_ca_path = shlex.quote(str(cluster.ca_file))
+    quoted_token_path = shlex.quote(str(cluster.token_file))
     deletion_note = "  (deleted on exit; use --data-dir to keep data)" if is_temporary else ""
     login_lines = [
         f"TLS and logins are on; the password of {ADMIN} is in {cluster.password_file}",
         f"Programs connect with the CA and an API key of {ADMIN}:",
-        f"  export STREAMLOG_CA_FILE={ca} STREAMLOG_TOKEN_FILE={token}",
+        f"  export STREAMLOG_CA_FILE={quoted_ca_path} STREAMLOG_TOKEN_FILE={quoted_token_path}",
     ]
     return "\n".join(
         [
-            f"{format_count(len(nodes), 'node')} serving; data in {cluster.directory}{deletion_note}",
-            *(f"  node {node}  {address}" for node, address in nodes.items()),
+            f"{format_count(len(addresses_by_node), 'node')} serving; data in {cluster.directory}{deletion_note}",
+            *(f"  node {node}  {address}" for node, address in addresses_by_node.items()),
             f"Kafka's clients: bootstrap.servers={cluster.kafka_bootstrap}",
-            *([f"  {KAFKA_LOGIN_PROPERTIES} ssl.ca.location={ca}"] if cluster.secure else []),
-            *listener_startup_lines(cluster, target),
+            *(
+                [f"  {KAFKA_LOGIN_PROPERTIES} ssl.ca.location={quoted_ca_path}"]
+                if cluster.secure
+                else []
+            ),
+            *listener_startup_lines(cluster, connection_options),
             "Metrics, in the order of the nodes (/healthz and /readyz are there too):",
             *(f"  http://{address}/metrics" for address in cluster.operations.values()),
             *(login_lines if cluster.secure else []),
             "Try, in another terminal:",
-            f"  streamlog topic create hello --partitions 3 {target}",
-            f"  echo 'a record' | streamlog produce hello {target}",
-            f"  streamlog consume hello --from start --exit {target}",
+            f"  streamlog topic create hello --partitions 3 {connection_options}",
+            f"  echo 'a record' | streamlog produce hello {connection_options}",
+            f"  streamlog consume hello --from start --exit {connection_options}",
             *(
                 [f"  kill -9 $(cat {cluster.pid_file_of(2)})  # the others continue"]
-                if len(nodes) > 2
+                if len(addresses_by_node) > 2
                 else []
             ),
             "Ctrl-C stops the cluster.",
@@ -332,9 +347,9 @@ async def monitor_nodes(
     while running_nodes and not stop.is_set():
         for node in [node for node in running_nodes if cluster.exit_code(node) is not None]:
             running_nodes.remove(node)
-            typer.echo(cluster.how_it_ended(node), err=True)
+            typer.echo(cluster.describe_node_exit(node), err=True)
         with suppress(TimeoutError):
-            await asyncio.wait_for(stop.wait(), WATCH_PAUSE_SECONDS)
+            await asyncio.wait_for(stop.wait(), NODE_MONITOR_INTERVAL_SECONDS)
         for warning in await asyncio.to_thread(warnings.read_new):
             typer.echo(warning, err=True)
     if not stop.is_set():

@@ -1,7 +1,7 @@
-"""Adds and removes the profile through which commands log in to `streamlog dev --secure`.
+"""Adds and removes the connection profile with which commands log in to `streamlog dev --secure`.
 
-The profile exists while the cluster runs. It never becomes the current one: commands find it by the
-addresses.
+The profile exists while the cluster runs. It never becomes the user's current profile. Commands
+find it because its addresses match those that they connect to.
 """
 
 from __future__ import annotations

@@ -14,18 +14,22 @@ from streamlog.model.settings.listener_protocols import APIS, MESSAGING_PORTS, P
 from streamlog.tools.local_cluster import ADMIN, LocalCluster
 
 ALL: Final = "all"
-ALWAYS_SERVED: Final = (GRPC, KAFKA, AMQP)
+ALWAYS_SERVED_PROTOCOLS: Final = (GRPC, KAFKA, AMQP)
 PUBSUB: Final = "pubsub"
-"""This protocol is served by a gateway in the command's own process, and not by the nodes."""
+"""The name of Google Pub/Sub in `streamlog dev --protocols`.
+
+A gateway in the command's own process serves this protocol, and the nodes do not.
+"""
 _KNOWN_PROTOCOLS: Final = (*(api.name for api in APIS), PUBSUB)
 OPTIONAL_PROTOCOLS_TEXT: Final = (
-    ", ".join(name for name in _KNOWN_PROTOCOLS if name not in ALWAYS_SERVED) + f" or {ALL}"
+    ", ".join(name for name in _KNOWN_PROTOCOLS if name not in ALWAYS_SERVED_PROTOCOLS)
+    + f" or {ALL}"
 )
 
 
-def chosen_protocols(options: Iterable[str]) -> list[str]:
+def chosen_protocols(option_values: Iterable[str]) -> list[str]:
     """Return the APIs to serve, given the values of --protocols. Raises CommandFailed."""
-    names = [name.strip().lower() for option in options for name in option.split(",")]
+    names = [name.strip().lower() for option in option_values for name in option.split(",")]
     for name in names:
         if name not in (*_KNOWN_PROTOCOLS, ALL):
             raise CommandFailed(
@@ -34,7 +38,11 @@ def chosen_protocols(options: Iterable[str]) -> list[str]:
             )
     if PUBSUB in names:  # With `all`, a missing extra is only mentioned.
         require_pubsub_extra()
-    return [name for name in _KNOWN_PROTOCOLS if name in (*ALWAYS_SERVED, *names) or ALL in names]
+    return [
+        name
+        for name in _KNOWN_PROTOCOLS
+        if name in (*ALWAYS_SERVED_PROTOCOLS, *names) or ALL in names
+    ]
 
 
 def _unknown_protocol_advice(name: str) -> str:
@@ -47,21 +55,21 @@ def _unknown_protocol_advice(name: str) -> str:
     )
 
 
-def first_ports(nodes: int, start: int | None) -> dict[str, int]:
+def first_ports(node_count: int, start_port: int | None) -> dict[str, int]:
     """Return the port of each messaging listener on the dev cluster's first node, by listener name.
 
-    The ports are numbered from `start`. If `start` is None, each protocol gets its standard port. A
+    The ports are numbered from `start_port`. If `start_port` is None, each protocol gets its standard port. A
     listener's port does not depend on which other protocols were chosen.
     """
-    if start is None:
+    if start_port is None:
         return MESSAGING_PORTS
-    return {name: start + index * nodes for index, name in enumerate(MESSAGING_PORTS)}
+    return {name: start_port + index * node_count for index, name in enumerate(MESSAGING_PORTS)}
 
 
-def listener_startup_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
+def listener_startup_lines(cluster: LocalCluster, connection_options: str) -> Iterator[str]:
     """Yield the lines of the start-up text that give the URLs of the messaging listeners.
 
-    `target` holds the connection options, such as `--bootstrap`, to show in example commands.
+    `connection_options` holds the connection options, such as `--bootstrap`, to show in example commands.
     """
     for name, addresses in cluster.listeners.items():
         protocol = PROTOCOLS[name]
@@ -71,12 +79,12 @@ def listener_startup_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
         if (requested_port := cluster.first_ports.get(name, port)) != port:
             yield f"  (port {requested_port} is not available)"
         if cluster.secure:
-            login = "with an API key" if name == SERVICEBUS else f"as {ADMIN}"
-            yield f"  log in {login}, and trust the CA {shlex.quote(str(cluster.ca_file))}"
+            login_method_text = "with an API key" if name == SERVICEBUS else f"as {ADMIN}"
+            yield f"  log in {login_method_text}, and trust the CA {shlex.quote(str(cluster.ca_file))}"
         if name == SERVICEBUS:
             yield f"  connection string: {cluster.servicebus_connection_string}"
             if cluster.secure:  # With TLS, that SDK ignores the port in a connection string.
                 endpoint = f"custom_endpoint_address={addresses[1]!r}"
                 yield f"  in Python, also pass {endpoint}, transport_type=TransportType.Amqp"
                 yield "  for a SharedAccessKey, run: streamlog key create USER --shared-access"
-            yield f"  create entities with: streamlog servicebus apply Config.json {target}"
+            yield f"  create entities with: streamlog servicebus apply Config.json {connection_options}"

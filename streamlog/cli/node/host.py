@@ -34,7 +34,10 @@ _HOST_WIDE_SETTINGS: Final = (
     "process.node.ids",
     "process.port.step",
 )
-"""The settings that all nodes must agree on. A node that restarts ignores changes to them."""
+"""The settings that all nodes on one host must agree on.
+
+A node that the supervisor restarts keeps their original values, even if the configuration changed.
+"""
 
 _LOG = logging.getLogger(__name__)
 
@@ -54,10 +57,10 @@ class ServerInvocation:
         """Merge the options, environment variables and configuration file again. Raises CommandFailed."""
         return resolve_settings(self.settings, os.environ, self.file).config
 
-    def plan_node_configs(self, host: NodeConfig) -> list[NodeConfig]:
+    def plan_node_configs(self, host_config: NodeConfig) -> list[NodeConfig]:
         """Derive the settings of each node to run on this host from the host's. Raises CommandFailed."""
         try:
-            return plan_host_nodes(host, self.data_directory)
+            return plan_host_nodes(host_config, self.data_directory)
         except StreamlogError as error:
             raise CommandFailed(error.message, EXIT_USAGE) from error
         except OSError as error:
@@ -101,38 +104,42 @@ def run_supervised_nodes(
         if changed_keys := [
             key for key in _HOST_WIDE_SETTINGS if reloaded_config[key] != host[key]
         ]:
-            texts = {key: NODE_SETTINGS[key].format(reloaded_config[key]) for key in changed_keys}
-            _LOG.warning("settings_need_restart", extra={"settings": texts})
+            changed_settings = {
+                key: NODE_SETTINGS[key].format(reloaded_config[key]) for key in changed_keys
+            }
+            _LOG.warning("settings_need_restart", extra={"settings": changed_settings})
         supervisor.reload(reloaded_config.shutdown_handover_ms)
 
     async def main() -> None:
-        stop = process.stop_event_for_signals()
+        stop_event = process.stop_event_for_signals()
         if invocation.stop_with_input:
-            process.stop_when_input_closes(stop)
-        supervisor = NodeSupervisor(children, stop, host.shutdown_handover_ms)
+            process.stop_when_input_closes(stop_event)
+        supervisor = NodeSupervisor(children, stop_event, host.shutdown_handover_ms)
         process.on_reload_signal(lambda: reload(supervisor))
         await supervisor.run()
 
-    logs = ProcessLogging(invocation.log_format, invocation.log_level, host.node_id)
+    process_logging = ProcessLogging(invocation.log_format, invocation.log_level, host.node_id)
     try:
         asyncio.run(main())
     finally:
-        logs.close()
+        process_logging.close()
 
 
-def _common_command_line(invocation: ServerInvocation, nodes: Sequence[NodeConfig]) -> list[str]:
+def _common_command_line(
+    invocation: ServerInvocation, node_configs: Sequence[NodeConfig]
+) -> list[str]:
     """Return the part of the command line that all nodes have in common."""
     settings = {
         **invocation.settings,
-        **{key: str(nodes[0][key]) for key in _HOST_WIDE_SETTINGS},
-        "processes": str(len(nodes)),
-        "process.node.ids": ",".join(str(node.node_id) for node in nodes[1:]),
+        **{key: str(node_configs[0][key]) for key in _HOST_WIDE_SETTINGS},
+        "processes": str(len(node_configs)),
+        "process.node.ids": ",".join(str(node.node_id) for node in node_configs[1:]),
     }
     command = [sys.executable, "-P", entry.__file__, "server", "--stop-with-input"]
     command += [f"--log-format={invocation.log_format}", f"--log-level={invocation.log_level}"]
     if invocation.file:
         command.append(f"--config={invocation.file}")
     for key, text in settings.items():
-        is_switch = isinstance(NODE_SETTINGS[key], BooleanSetting)
-        command.append(setting_flag(key) if is_switch else f"{setting_flag(key)}={text}")
+        is_boolean_setting = isinstance(NODE_SETTINGS[key], BooleanSetting)
+        command.append(setting_flag(key) if is_boolean_setting else f"{setting_flag(key)}={text}")
     return command

@@ -98,12 +98,19 @@ def server(
     )
 
     def read() -> NodeConfig:
-        host = invocation.read_config()
-        return host if process_index is None else derive_node_configs(host)[process_index]
+        host_config = invocation.read_config()
+        return (
+            host_config
+            if process_index is None
+            else derive_node_configs(host_config)[process_index]
+        )
 
     initial_config = read()
-    if process_index is None and len(nodes := invocation.plan_node_configs(initial_config)) > 1:
-        run_supervised_nodes(invocation, initial_config, nodes)
+    if (
+        process_index is None
+        and len(node_configs := invocation.plan_node_configs(initial_config)) > 1
+    ):
+        run_supervised_nodes(invocation, initial_config, node_configs)
     else:
         run_node(invocation, initial_config, read, is_supervised=process_index is not None)
 
@@ -130,36 +137,40 @@ def run_node(
     from streamlog.node.process.life_cycle import NodeFatalError, serve_node
     from streamlog.node.process.logs import ProcessLogging
 
-    logs = ProcessLogging(invocation.log_format, invocation.log_level, config.node_id, of_grpc=True)
+    process_logging = ProcessLogging(
+        invocation.log_format, invocation.log_level, config.node_id, of_grpc=True
+    )
     for note in unknown_variable_notes(os.environ):
         _LOG.warning("variable_unknown", extra={"note": note})
 
     def exit_at_once() -> None:
         _LOG.error("node_stop_timed_out", extra={"seconds": STOP_AFTER_FAILURE_S})
-        logs.close()
+        process_logging.close()
         os._exit(EXIT_FAILED)
 
-    deadline = threading.Timer(STOP_AFTER_FAILURE_S, exit_at_once)
-    deadline.daemon = True
+    forced_exit_timer = threading.Timer(STOP_AFTER_FAILURE_S, exit_at_once)
+    forced_exit_timer.daemon = True
 
     def on_failure() -> None:
-        if deadline.ident is None:
-            deadline.start()
+        if forced_exit_timer.ident is None:
+            forced_exit_timer.start()
 
     async def main() -> None:
-        stop = process.stop_event_for_signals()
+        stop_event = process.stop_event_for_signals()
         if invocation.stop_with_input:
-            process.stop_when_input_closes(stop)
-        await serve_node(config, invocation.data_directory, stop, read, connections_max, on_failure)
+            process.stop_when_input_closes(stop_event)
+        await serve_node(
+            config, invocation.data_directory, stop_event, read, connections_max, on_failure
+        )
 
     try:
         process.run_event_loop(main)
     except NodeFatalError as error:
-        code = EXIT_REMOVED if is_supervised and error.was_node_removed else EXIT_FAILED
-        raise CommandFailed(str(error), code) from error
+        exit_code = EXIT_REMOVED if is_supervised and error.was_node_removed else EXIT_FAILED
+        raise CommandFailed(str(error), exit_code) from error
     finally:
-        deadline.cancel()
-        logs.close()
+        forced_exit_timer.cancel()
+        process_logging.close()
 
 
 def _check_option_value_allowed(option: str, value: str, allowed_values: tuple[str, ...]) -> None:

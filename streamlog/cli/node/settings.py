@@ -67,9 +67,9 @@ def with_setting_options(command: Callable[..., None]) -> Callable[..., None]:
     return wrap_command(command, parameters, lambda values: command(**values))
 
 
-def settings_from_options(values: Mapping[str, Any]) -> dict[str, str]:
+def settings_from_options(option_values: Mapping[str, Any]) -> dict[str, str]:
     """Return the node settings that were given on the command line, as {setting key: text}."""
-    values_by_key = {key: values.get(field_name_of(key)) for key in NODE_SETTINGS}
+    values_by_key = {key: option_values.get(field_name_of(key)) for key in NODE_SETTINGS}
     return {
         key: format_setting_value(value)
         for key, value in values_by_key.items()

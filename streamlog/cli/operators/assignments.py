@@ -31,8 +31,8 @@ def parse_assignment(text: str) -> PartitionAssignment:
         raise CommandFailed(
             f"{text!r} is not {ASSIGNMENT_SYNTAX}, such as rides/0:1,2,3", EXIT_USAGE
         )
-    nodes = tuple(map(int, match[3].split(",")))
-    return PartitionAssignment(match[1], int(match[2]), nodes)
+    node_ids = tuple(map(int, match[3].split(",")))
+    return PartitionAssignment(match[1], int(match[2]), node_ids)
 
 
 def read_assignments(path: str) -> list[PartitionAssignment]:

@@ -71,8 +71,10 @@ async def list_or_set_controllers(
             f"{len(controller_ids)} controllers tolerate no more failures than {smaller_count_text}"
         )
     if not dry_run:
-        setting = controllers_setting(await admin.describe_cluster(), controller_ids)
-        typer.echo(f"note: {reconfigure_instructions(setting)}", err=True)
+        controllers_setting_value = controllers_setting(
+            await admin.describe_cluster(), controller_ids
+        )
+        typer.echo(f"note: {reconfigure_instructions(controllers_setting_value)}", err=True)
     verb = "would be" if dry_run else "are" if wait else "shall be"
     print_result(
         f"the controllers {verb} {join_node_ids(controller_ids)}",
@@ -82,17 +84,19 @@ async def list_or_set_controllers(
 
 
 def _controller_rows(cluster: ClusterDescription) -> list[dict[str, Any]]:
-    voters = cluster.metadata_voter_node_ids
-    leader = cluster.metadata_leader_node_id
+    voter_node_ids = cluster.metadata_voter_node_ids
+    leader_node_id = cluster.metadata_leader_node_id
     return [
         {
             "node": node.node_id,
             "address": node.address,
             "live": node.live,
             "wanted": node.controller,
-            "votes": node.node_id in voters,
-            "leads": Cell(node.node_id == leader, "yes" if node.node_id == leader else ""),
+            "votes": node.node_id in voter_node_ids,
+            "leads": Cell(
+                node.node_id == leader_node_id, "yes" if node.node_id == leader_node_id else ""
+            ),
         }
         for node in cluster.nodes
-        if node.controller or node.node_id in voters
+        if node.controller or node.node_id in voter_node_ids
     ]

@@ -131,7 +131,7 @@ _COLUMNS: Final = ["topic", "partition", "nodes", "leaving", "leader", "copies"]
 
 def _move_row(move: PartitionMove) -> dict[str, Any]:
     is_progress_known = move.progress_known
-    copies = [{"node": copy.node_id, "end": copy.end_offset} for copy in move.copies]
+    replica_copy_progress = [{"node": copy.node_id, "end": copy.end_offset} for copy in move.copies]
     return {
         "topic": move.topic,
         "partition": move.partition,
@@ -140,7 +140,9 @@ def _move_row(move: PartitionMove) -> dict[str, Any]:
         "leader": move.leader_node_id or None,
         "start": move.start_offset if is_progress_known else None,
         "end": move.end_offset if is_progress_known else None,
-        "copies": Cell(copies if is_progress_known else None, move_progress_text(move)),
+        "copies": Cell(
+            replica_copy_progress if is_progress_known else None, move_progress_text(move)
+        ),
     }
 
 

@@ -64,50 +64,51 @@ async def drain_node(
     few at a time. They are copied from the leaders, so the node itself may be down. Clients are not
     interrupted. When the node is empty, 'streamlog node remove' can remove it.
     """
-    nodes = await select_nodes(admin, node)
+    node_selection = await select_nodes(admin, node)
     with with_error_advice(
         MAJORITY_AT_RISK="'streamlog cluster status' shows which nodes are down; move force-recovered "
         "partitions first ('streamlog partition move --force')"
     ):
         replica_count = await admin.drain_node(
-            nodes.first,
+            node_selection.first,
             replacement_node_id=replacement,
             force=force,
             validate_only=dry_run,
-            whole_host=nodes.is_host,
+            whole_host=node_selection.is_host,
         )
     should_wait = wait and not dry_run
     if should_wait:
         await poll_until_done(
-            DrainTracker(admin, *nodes.node_ids).poll_progress,
+            DrainTracker(admin, *node_selection.node_ids).poll_progress,
             timeout_s=timeout,
             afterwards=WATCH_HINT,
         )
     has_controller = any(
-        description.controller for description in await _describe_selected_nodes(admin, nodes)
+        description.controller
+        for description in await _describe_selected_nodes(admin, node_selection)
     )
     replicas_text = format_count(replica_count, "replica")
     if dry_run:
-        text = f"{nodes} would give away {replicas_text}"
+        text = f"{node_selection} would give away {replicas_text}"
     elif not wait:
-        text = f"{nodes} gives away {replicas_text}; watch it: streamlog partition moves"
-    elif nodes.is_host:
+        text = f"{node_selection} gives away {replicas_text}; watch it: streamlog partition moves"
+    elif node_selection.is_host:
         first_step = "choose other controllers, and then " if has_controller else ""
         text = (
-            f"{nodes} is empty: it gave away {replicas_text}; to forget it, {first_step}run 'streamlog node"
-            f" remove' for each of the nodes {join_node_ids(nodes.node_ids)}"
+            f"{node_selection} is empty: it gave away {replicas_text}; to forget it, {first_step}run 'streamlog node"
+            f" remove' for each of the nodes {join_node_ids(node_selection.node_ids)}"
         )
     elif has_controller:
         text = (
-            f"{nodes} is empty: it gave away {replicas_text}; it is a controller still: streamlog"
+            f"{node_selection} is empty: it gave away {replicas_text}; it is a controller still: streamlog"
             " cluster controllers NODE ..."
         )
     else:
-        text = f"{nodes} is empty: it gave away {replicas_text}; to forget it: streamlog node remove {node}"
+        text = f"{node_selection} is empty: it gave away {replicas_text}; to forget it: streamlog node remove {node}"
     print_result(
         text,
         {
-            **nodes.fields,
+            **node_selection.fields,
             "condition": "draining",
             "replicas": 0 if should_wait else replica_count,
             "given_away": replica_count if should_wait else None,
@@ -160,31 +161,36 @@ async def set_maintenance(
     If the node is already in maintenance, the command reports whether it can be stopped now, and
     exits with code 1 if it cannot.
     """
-    nodes = await select_nodes(admin, node)
+    node_selection = await select_nodes(admin, node)
     if switch is MaintenanceSwitch.OFF:
-        await _return_to_service(admin, nodes, "maintenance", dry_run, output)
+        await _return_to_service(admin, node_selection, "maintenance", dry_run, output)
         return
 
     with with_error_advice():
         await admin.begin_maintenance(
-            nodes.first, force=force, validate_only=dry_run, whole_host=nodes.is_host
+            node_selection.first,
+            force=force,
+            validate_only=dry_run,
+            whole_host=node_selection.is_host,
         )
-    text = f"{nodes} {'could be' if dry_run else 'is'} in maintenance"
+    text = f"{node_selection} {'could be' if dry_run else 'is'} in maintenance"
     if wait and not dry_run:
         with with_error_advice(PERMISSION_DENIED=WAIT_DENIED_ADVICE):
             await poll_until_done(
-                lambda: _describe_first_remaining_leader(admin, nodes),
+                lambda: _describe_first_remaining_leader(admin, node_selection),
                 timeout_s=timeout,
                 afterwards="if it stops now, other nodes take over after an election",
             )
         if not force:
             await poll_until_done(
-                lambda: check_safe_to_stop(admin, nodes),
+                lambda: check_safe_to_stop(admin, node_selection),
                 timeout_s=timeout,
                 afterwards="run the command again",
             )
         text += " and has handed over its leaderships as far as possible; it may be stopped"
-    print_result(text, {**nodes.fields, "condition": "maintenance", "dry_run": dry_run}, output)
+    print_result(
+        text, {**node_selection.fields, "condition": "maintenance", "dry_run": dry_run}, output
+    )
 
 
 async def check_safe_to_stop(admin: Admin, nodes: NodeSelection) -> None:
@@ -204,9 +210,9 @@ async def _describe_selected_nodes(admin: Admin, nodes: NodeSelection) -> list[N
 
 
 async def _describe_first_remaining_leader(admin: Admin, nodes: NodeSelection) -> str | None:
-    """Find the first of the nodes that still leads partitions or the metadata, and say what it leads.
+    """Return a text that says what the first of the selected nodes with remaining leaderships still leads.
 
-    Return None if all of the nodes have handed over their leadership.
+    Return None if all of the nodes have handed over their leadership of partitions and the metadata.
     """
     for node_id in nodes.node_ids:
         if leadership_text := await _describe_remaining_leadership(admin, node_id):
@@ -248,8 +254,8 @@ async def _describe_remaining_leadership(admin: Admin, node_id: int) -> str | No
             for partition in partitions
             if (topic, partition.partition) in led_partitions and others(partition)
         ]
-    voters = active_node_ids & set(cluster.metadata_voter_node_ids) - {node_id}
-    if cluster.metadata_leader_node_id == node_id and voters:
+    other_voter_ids = active_node_ids & set(cluster.metadata_voter_node_ids) - {node_id}
+    if cluster.metadata_leader_node_id == node_id and other_voter_ids:
         remaining_leaderships.append("the metadata")
     return (
         f"it still leads {len(remaining_leaderships)}: {', '.join(remaining_leaderships[:3])}"
@@ -329,13 +335,13 @@ async def remove_node(
     )
 
 
-def _sibling_directory_warning(cluster: ClusterDescription, node_id: int) -> str:
+def _sibling_directory_warning(cluster_description: ClusterDescription, node_id: int) -> str:
     """Return a warning if the node's data directory may contain the data of other nodes on its host."""
-    node = find_node(cluster, node_id)
+    node = find_node(cluster_description, node_id)
     if (
         node is None
         or not node.host
-        or sum(other_node.host == node.host for other_node in cluster.nodes) == 1
+        or sum(other_node.host == node.host for other_node in cluster_description.nodes) == 1
     ):
         return ""
     return f", unless it contains the directories (node-ID) of other nodes of {node.host}"

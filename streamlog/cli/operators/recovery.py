@@ -1,7 +1,9 @@
 """The `streamlog partition force-recover` and `streamlog cluster force-recover` commands.
 
-The user must confirm twice: with yes, and with the name of what may lose data. The commands refuse
-to run while a better replica exists, unless `--pass-over` names its node.
+They let one surviving replica continue alone after its Raft group has lost its majority for good.
+The user must confirm twice: by answering yes, and by typing the name of the partition or the id of
+the cluster that may lose data. The commands refuse to run while another replica may have more
+committed records, unless `--pass-over` names its node.
 """
 
 from __future__ import annotations
@@ -153,17 +155,25 @@ def _force_recover(
 
             planned_recovery = await ask(address)
             survivors = await find_survivors(planned_recovery, address, ask)
-            name = "/".join(map(str, partition)) if partition else planned_recovery.cluster_id
-            subject = name if partition else "the metadata"
+            confirmation_name = (
+                "/".join(map(str, partition)) if partition else planned_recovery.cluster_id
+            )
+            recovery_target_label = confirmation_name if partition else "the metadata"
             if dry_run:
-                _print_result(subject, name, planned_recovery, survivors, output)
+                _print_result(
+                    recovery_target_label, confirmation_name, planned_recovery, survivors, output
+                )
                 return
-            if consent is not None and consent != name:
-                raise CommandFailed(f"--confirm is {consent!r}, and must be {name!r}", EXIT_USAGE)
+            if consent is not None and consent != confirmation_name:
+                raise CommandFailed(
+                    f"--confirm is {consent!r}, and must be {confirmation_name!r}", EXIT_USAGE
+                )
             _refuse_if_better_replica(survivors, passed_over_node_ids)
             if not yes or consent is None:
                 echo(
-                    "\n".join(_recovery_summary_lines(subject, planned_recovery, survivors)),
+                    "\n".join(
+                        _recovery_summary_lines(recovery_target_label, planned_recovery, survivors)
+                    ),
                     err=True,
                 )
             node_id = planned_recovery.survivor.node_id
@@ -172,11 +182,17 @@ def _force_recover(
                 yes=yes,
             )
             if consent is None:
-                await _confirm_by_typing_name(name)
-            _print_result(subject, name, await ask(address, name), survivors, output)
+                await _confirm_by_typing_name(confirmation_name)
+            _print_result(
+                recovery_target_label,
+                confirmation_name,
+                await ask(address, confirmation_name),
+                survivors,
+                output,
+            )
             next_step = (
                 "replace the lost replicas: streamlog partition move "
-                f"{name}:{node_id},NODE,NODE --force"
+                f"{confirmation_name}:{node_id},NODE,NODE --force"
                 if partition
                 else f"replace the lost controllers: streamlog cluster controllers {node_id} "
                 "NODE NODE"
@@ -186,18 +202,21 @@ def _force_recover(
     run_command(work(), target)
 
 
-async def _confirm_by_typing_name(name: str) -> None:
-    """Make the user type `name`, as the second confirmation of a forced recovery.
+async def _confirm_by_typing_name(confirmation_name: str) -> None:
+    """Make the user type `confirmation_name`, as the second confirmation of a forced recovery.
 
     Raises CommandFailed if there is no terminal, and typer.Abort if the user types another name.
     """
     warning = "acknowledged data may be lost forever"
     if not sys.stdin.isatty():
         raise CommandFailed(
-            f"{warning}. There is no terminal to confirm at, so this needs --confirm {name} too",
+            f"{warning}. There is no terminal to confirm at, so this needs --confirm {confirmation_name} too",
             EXIT_USAGE,
         )
-    if await prompt_for_line(f"{warning}: type {name} to continue:") != name:
+    if (
+        await prompt_for_line(f"{warning}: type {confirmation_name} to continue:")
+        != confirmation_name
+    ):
         raise typer.Abort
 
 
@@ -216,7 +235,9 @@ def _refuse_if_better_replica(
         f"the replica on node {replica.node_id} has {replica}, {objection}"
         for replica, objection in unsafe_to_discard
     )
-    options = " ".join(f"--pass-over {replica.node_id}" for replica, _ in unsafe_to_discard)
+    pass_over_options = " ".join(
+        f"--pass-over {replica.node_id}" for replica, _ in unsafe_to_discard
+    )
     advice = (
         f"use the best replica: --node {best_replica.address}"
         if best_replica.position > chosen_replica.position and not best_replica.objection
@@ -224,31 +245,33 @@ def _refuse_if_better_replica(
     )
     raise CommandFailed(
         f"the replica on node {chosen_replica.node_id} has {chosen_replica}; {objections}. Committed records "
-        f"that still exist may be lost, so {advice}. To proceed anyway, add {options}"
+        f"that still exist may be lost, so {advice}. To proceed anyway, add {pass_over_options}"
     )
 
 
 def _recovery_summary_lines(
-    subject: str, recovery: Recovery, survivors: SurvivorComparison
+    recovery_target_label: str, recovery: Recovery, survivors: SurvivorComparison
 ) -> list[str]:
     """Return the lines that say which offsets a recovery keeps and loses, and which replicas remain."""
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
-    end = recovery.end_offset
+    end_offset = recovery.end_offset
     committed_end = recovery.committed_end_offset
-    reported_end = recovery.heard_committed_end_offset
+    reported_committed_end = recovery.heard_committed_end_offset
     lines = [
-        f"{subject} {verb} on with replica {survivor.replica_id} on node {survivor.node_id} alone",
-        f"kept: offsets {recovery.start_offset} to {end} (exclusive), last term {recovery.end_term}",
+        f"{recovery_target_label} {verb} on with replica {survivor.replica_id} on node {survivor.node_id} alone",
+        f"kept: offsets {recovery.start_offset} to {end_offset} (exclusive), last term {recovery.end_term}",
     ]
-    if committed_end < end:
+    if committed_end < end_offset:
         lines.append(
             f"of it known to be committed: below {committed_end}; the rest may never have been"
             " acknowledged"
         )
-    if reported_end > end:
-        lines.append(f"gone for certain: committed offsets {end} to {reported_end} (exclusive)")
-    lines.append(f"may be gone: everything from offset {end} on; how much, nobody knows")
+    if reported_committed_end > end_offset:
+        lines.append(
+            f"gone for certain: committed offsets {end_offset} to {reported_committed_end} (exclusive)"
+        )
+    lines.append(f"may be gone: everything from offset {end_offset} on; how much, nobody knows")
     lines += [
         f"left behind: replica {member.replica_id} on node {member.node_id},"
         f" {'alive' if member.live else 'dead'}"
@@ -275,11 +298,15 @@ def _recovery_summary_lines(
 
 
 def _print_result(
-    subject: str, name: str, recovery: Recovery, survivors: SurvivorComparison, output: OutputFormat
+    recovery_target_label: str,
+    confirmation_name: str,
+    recovery: Recovery,
+    survivors: SurvivorComparison,
+    output: OutputFormat,
 ) -> None:
     lost_offset_count = recovery.heard_committed_end_offset - recovery.end_offset
-    content: dict[str, Any] = {
-        "name": name,
+    json_result: dict[str, Any] = {
+        "name": confirmation_name,
         "forced": recovery.forced,
         "group": recovery.group_id,
         "node": recovery.survivor.node_id,
@@ -306,4 +333,8 @@ def _print_result(
         ],
         "silent": list(survivors.silent_node_ids),
     }
-    print_result("\n".join(_recovery_summary_lines(subject, recovery, survivors)), content, output)
+    print_result(
+        "\n".join(_recovery_summary_lines(recovery_target_label, recovery, survivors)),
+        json_result,
+        output,
+    )

@@ -77,5 +77,5 @@ async def replace_node(
                 if output is OutputFormat.TABLE:
                     typer.echo(step)
     if dry_run or output is OutputFormat.JSON:
-        content = {"node": old, "replacement": new, "steps": steps, "dry_run": dry_run}
-        print_result("\n".join(steps), content, output)
+        json_result = {"node": old, "replacement": new, "steps": steps, "dry_run": dry_run}
+        print_result("\n".join(steps), json_result, output)

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from streamlog.client import Admin, ReplicaDescription, TopicListing
 
 ANSWER_TIMEOUT_S: Final = 3.0
-"""How long to wait for replica descriptions, which must not delay the rest of the output."""
+"""How long a command waits for the nodes to describe their replicas, before it continues without them."""
 
 AnswerT = TypeVar("AnswerT")
 
@@ -66,7 +66,7 @@ class ClusterTotals:
     """The record count, size and replication state of all topics together."""
 
     records_at_most: int
-    """The number of committed offsets outside internal topics."""
+    """An upper bound on the number of records: the count of committed offsets outside internal topics."""
     is_exact: bool
     """Whether `records_at_most` is the exact number of records, and not only an upper bound."""
     size_bytes: int

@@ -31,24 +31,24 @@ async def restart_check(
     The exit code is 0 if every partition and the metadata would keep a majority that is running and
     caught up. Otherwise it is 1, and the command prints the reasons. The command changes nothing.
     """
-    nodes = await select_nodes(admin, node)
+    node_selection = await select_nodes(admin, node)
     risks: list[str] = []
 
     async def poll_risks() -> str | None:
-        risks[:] = await find_stop_risks(admin, nodes)
+        risks[:] = await find_stop_risks(admin, node_selection)
         return risks[0] if risks else None
 
     if timeout == 0:
         await poll_risks()
     else:
         await poll_until_done(
-            poll_risks, timeout_s=timeout, afterwards=f"{nodes} must not stop now"
+            poll_risks, timeout_s=timeout, afterwards=f"{node_selection} must not stop now"
         )
     print_result(
-        "\n  ".join([f"{nodes} must not stop now:", *risks])
+        "\n  ".join([f"{node_selection} must not stop now:", *risks])
         if risks
-        else f"{nodes} may stop: every partition with a replica there keeps a majority",
-        {**nodes.fields, "may_stop": not risks, "risks": risks},
+        else f"{node_selection} may stop: every partition with a replica there keeps a majority",
+        {**node_selection.fields, "may_stop": not risks, "risks": risks},
         output,
     )
     if risks:

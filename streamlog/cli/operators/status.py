@@ -38,9 +38,12 @@ FAILING_CHECKS: Final = (
     "replicas_lost",
     "clock_wrong",
 )
-"""The doctor's checks whose findings cause exit code 1. Scripts rely on this list, so do not add any."""
+"""The doctor's checks whose findings make `streamlog cluster status` exit with code 1.
+
+Scripts rely on this list, so do not add to it.
+"""
 SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluster_open")
-"""The checks whose findings go to standard error."""
+"""The doctor's checks of security, whose findings `streamlog cluster status` prints on standard error."""
 
 
 async def show_cluster_status(admin: Admin, output: OutputOption = OutputFormat.TABLE) -> None:
@@ -62,11 +65,13 @@ async def show_cluster_status(admin: Admin, output: OutputOption = OutputFormat.
     cluster_facts = await DoctorSurvey(admin, time.time_ns() // 1_000_000).nodes(cluster)
     findings = run_checks(cluster_facts)
     security_state = ClusterSecurityState.of(cluster_facts)
-    is_known = bool(cluster_facts.replicas or not cluster_facts.topics) and all(
+    are_totals_known = bool(cluster_facts.replicas or not cluster_facts.topics) and all(
         gap.subject != TOPICS_SUBJECT for gap in cluster_facts.gaps
     )
     totals = (
-        compute_cluster_totals(cluster_facts.topics, cluster_facts.replicas) if is_known else None
+        compute_cluster_totals(cluster_facts.topics, cluster_facts.replicas)
+        if are_totals_known
+        else None
     )
     rows = node_rows(cluster)
     for row in rows:

@@ -26,17 +26,24 @@ POLL_INTERVAL_S_BASE: Final = 0.02
 It is short, so that a quick change is seen at once.
 """
 NO_ANSWER_TIMEOUT_S: Final = 60.0
-"""A wait fails after this long without an answer. A leader election takes less time."""
+"""How long a command that waits for a change tolerates getting no answer from the cluster.
+
+A leader election takes less time than this.
+"""
 WAIT_DENIED_ADVICE: Final = (
     "the change was made, but waiting for it needs that permission; see --no-wait"
 )
 """The advice for a user who may make a change, but lacks the permission to wait for it.
 
-The command then fails, because scripts stop a node after a successful wait.
+The command still exits with an error, because a script would take success as a sign that it may
+now stop a node.
 """
 
 ProgressPoll = Callable[[], Awaitable[str | None]]
-"""A poll that describes the remaining work for the user, or returns None when it is done."""
+"""A function that checks the progress of a change in the cluster.
+
+It returns a text for the user about the remaining work, or None when the change is complete.
+"""
 
 
 async def poll_until_done(poll: ProgressPoll, *, timeout_s: float | None, afterwards: str) -> None:
@@ -52,21 +59,24 @@ async def poll_until_done(poll: ProgressPoll, *, timeout_s: float | None, afterw
     """
     from streamlog.client import ClientError
 
-    began_s = answered_s = time.monotonic()
+    started_at_s = last_answered_at_s = time.monotonic()
     pause_s = POLL_INTERVAL_S_BASE
     remaining_work: str | None = "no node has answered yet"
     with StatusLine() as status:
         while True:
             try:
                 remaining_work = await poll()
-                answered_s = time.monotonic()
+                last_answered_at_s = time.monotonic()
             except ClientError as error:
-                if not error.retriable or time.monotonic() - answered_s > NO_ANSWER_TIMEOUT_S:
+                if (
+                    not error.retriable
+                    or time.monotonic() - last_answered_at_s > NO_ANSWER_TIMEOUT_S
+                ):
                     raise
             if remaining_work is None:
                 return
             status.show(remaining_work)
-            if timeout_s is not None and time.monotonic() - began_s >= timeout_s:
+            if timeout_s is not None and time.monotonic() - started_at_s >= timeout_s:
                 raise CommandFailed(
                     f"not done within {timeout_s:g} s: {remaining_work}; {afterwards}"
                 )

@@ -93,7 +93,7 @@ async def create_queue(
     from streamlog.client import Binding
 
     filter_arguments = filters.as_arguments()
-    config = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
+    parsed_settings = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
     parsed_labels = parse_setting_pairs(labels or [], {})
     create_topic = create_topic or not topics
     if partitions and not create_topic:
@@ -102,7 +102,7 @@ async def create_queue(
     was_created = await admin.create_queue(
         queue,
         bindings=bindings,
-        settings=config,
+        settings=parsed_settings,
         labels=parsed_labels,
         from_end=from_end,
         create_topic=create_topic,
@@ -160,15 +160,21 @@ async def alter_queue(
     filter_arguments = filters.as_arguments()
     topics = topics or []
     unbind = unbind or []
-    config = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
+    parsed_settings = parse_setting_pairs(settings or [], QUEUE_SETTINGS)
     parsed_labels = parse_setting_pairs(labels or [], {})
     if not topics and (from_end or any(filter_arguments.values())):
         raise CommandFailed("filters and --from-end need --topic", EXIT_USAGE)
     if not (
-        config or unset or topics or unbind or parsed_labels or remove_labels or take_ownership
+        parsed_settings
+        or unset
+        or topics
+        or unbind
+        or parsed_labels
+        or remove_labels
+        or take_ownership
     ):
         raise CommandFailed("nothing to change: give --set KEY=VALUE or --topic TOPIC", EXIT_USAGE)
-    if conflicting_names := (set(topics) & set(unbind)) | (set(config) & set(unset or ())):
+    if conflicting_names := (set(topics) & set(unbind)) | (set(parsed_settings) & set(unset or ())):
         raise CommandFailed(f"{min(conflicting_names)} cannot be both set and removed", EXIT_USAGE)
     if unbind:
         question = f"drop the messages of {', '.join(unbind)} from {queue} at {target.bootstrap}?"
@@ -189,7 +195,7 @@ async def alter_queue(
             )
     await admin.alter_queue(
         queue,
-        settings=config,
+        settings=parsed_settings,
         reset=unset or (),
         bindings=bindings,
         labels=parsed_labels,
@@ -280,9 +286,17 @@ async def _purge_or_delete(
     yes: bool,
     dry_run: bool,
 ) -> None:
-    state = await admin.describe_queue(queue)
-    message_count = state.ready + state.leased + state.delayed + state.dead + state.unread
-    upper_bound_prefix = "up to " if state.unread or state.ready_is_upper_bound else ""
+    queue_description = await admin.describe_queue(queue)
+    message_count = (
+        queue_description.ready
+        + queue_description.leased
+        + queue_description.delayed
+        + queue_description.dead
+        + queue_description.unread
+    )
+    upper_bound_prefix = (
+        "up to " if queue_description.unread or queue_description.ready_is_upper_bound else ""
+    )
     description = f"{queue} with {upper_bound_prefix}{format_count(message_count, 'message')}"
     if not dry_run:
         await confirm(f"{verb} queue {description} at {target.bootstrap}?", yes=yes)

@@ -145,9 +145,12 @@ async def show_dead_letter(
         )
     decoder = await _load_decoder(admin, letters, no_decode=no_decode)
     headers = [(f"header {name}", value) for name, value in letters[0].headers]
-    lines = [*_dead_letter_cells(letters[0], decoder).items(), *headers]
+    name_and_value_pairs = [*_dead_letter_cells(letters[0], decoder).items(), *headers]
     text = align_columns(
-        [list(map(_printable_or_dash, column)) for column in zip(*lines, strict=True)]
+        [
+            list(map(_printable_or_dash, column))
+            for column in zip(*name_and_value_pairs, strict=True)
+        ]
     )
     print_result(text, _dead_letter_json(letters[0], decoder), output)
     await _note_sqs_dead_letter_queue(admin, queue, _SQS_HISTORY_NOTE)
@@ -236,8 +239,8 @@ async def _find_sqs_dead_letter_queue(admin: Admin, queue: str) -> SqsDeadLetter
 
 
 async def _note_sqs_dead_letter_queue(admin: Admin, queue: str, consequence: str) -> None:
-    if in_sqs := await _find_sqs_dead_letter_queue(admin, queue):
-        typer.echo(f"note: {in_sqs.summary} {consequence}", err=True)
+    if sqs_dead_letter_queue := await _find_sqs_dead_letter_queue(admin, queue):
+        typer.echo(f"note: {sqs_dead_letter_queue.summary} {consequence}", err=True)
 
 
 async def _redrive_or_purge(
@@ -271,9 +274,9 @@ async def _redrive_or_purge(
                 limit=letter_count
             )  # The limit excludes newer dead letters.
     result_verb = f"would {verb}" if dry_run else {"redrive": "redrove", "purge": "purged"}[verb]
-    content = {"queue": queue, "dead_letters": letter_count, "dry_run": dry_run}
+    json_result = {"queue": queue, "dead_letters": letter_count, "dry_run": dry_run}
     print_result(
-        f"{result_verb} {format_count(letter_count, 'dead letter')} of {queue}", content, output
+        f"{result_verb} {format_count(letter_count, 'dead letter')} of {queue}", json_result, output
     )
 
 
@@ -314,8 +317,8 @@ def _dead_letter_cells(
 
 
 def _dead_letter_table(letters: list[DeadLetter], decoder: DisplayDecoder) -> str:
-    def cut(name: str, value: str | bytes | None) -> str:
-        if name == "from" or value is None or len(value) <= CELL_CHARACTERS_MAX:
+    def cut(column_name: str, value: str | bytes | None) -> str:
+        if column_name == "from" or value is None or len(value) <= CELL_CHARACTERS_MAX:
             return _printable_or_dash(value)
         return f"{_printable_or_dash(value[:CELL_CHARACTERS_MAX])}…"
 

@@ -78,62 +78,74 @@ async def describe_queue(
     """
     from streamlog.client.queues.scheduled_count import count_scheduled_messages
 
-    details = await admin.describe_queue(queue)
-    scheduled_count = await count_scheduled_messages(admin, details)
-    dead_letter_count, sqs_dead_letter_queue = await _count_dead_letters(admin, details)
-    topics = {binding.topic for binding in details.bindings}
+    queue_description = await admin.describe_queue(queue)
+    scheduled_count = await count_scheduled_messages(admin, queue_description)
+    dead_letter_count, sqs_dead_letter_queue = await _count_dead_letters(admin, queue_description)
+    topics = {binding.topic for binding in queue_description.bindings}
     blocking_transactions = (
         await find_blocking_transactions(admin, lambda topic, _: topic in topics)
-        if details.backlog
+        if queue_description.backlog
         else []
     )
-    content = {
-        **asdict(details),
-        **_queue_row(details, output),
-        **queue_definition(details),
+    json_result = {
+        **asdict(queue_description),
+        **_queue_row(queue_description, output),
+        **queue_definition(queue_description),
         "dead_letters_waiting": dead_letter_count,
         "scheduled": scheduled_count,
         **blocking_transactions_json(blocking_transactions),
     }
-    del content["name"]
-    findings = [*([f"paused {details.paused}"] if details.paused else []), *details.problems]
-    if details.retention_used_percent > RETENTION_PERCENT_MAX and not details.holds_retention:
+    del json_result["name"]
+    findings = [
+        *([f"paused {queue_description.paused}"] if queue_description.paused else []),
+        *queue_description.problems,
+    ]
+    if (
+        queue_description.retention_used_percent > RETENTION_PERCENT_MAX
+        and not queue_description.holds_retention
+    ):
         findings.append(
-            f"the oldest message has used up {details.retention_used_percent}% of its retention"
+            f"the oldest message has used up {queue_description.retention_used_percent}% of its retention"
         )
-    owner_note = f", owned by {printable(details.owner)}" if details.owner else ""
-    creation_time = format_utc_time(details.created_at_ms)
+    owner_note = (
+        f", owned by {printable(queue_description.owner)}" if queue_description.owner else ""
+    )
+    creation_time = format_utc_time(queue_description.created_at_ms)
     header_lines = [
-        f"{queue}: {content['state']} on node {details.coordinator}, created {creation_time}{owner_note}",
+        f"{queue}: {json_result['state']} on node {queue_description.coordinator}, created {creation_time}{owner_note}",
         *(f"! {printable(finding)}" for finding in findings),
         *(transaction.warning_line for transaction in blocking_transactions),
     ]
-    counts_text = format_table([content], [*_COUNT_COLUMNS, "waiting_receivers"])
-    if details.backlog_is_upper_bound:
+    counts_text = format_table([json_result], [*_COUNT_COLUMNS, "waiting_receivers"])
+    if queue_description.backlog_is_upper_bound:
         counts_text += "\nThe counts with <= are upper bounds, because of a filter, compaction or aborted records."
     if scheduled_count:
         counts_text += (
             f"\nscheduled: {scheduled_count:,} for its topics, which are not in the backlog yet"
         )
-    at_least = (
+    lower_bound_prefix = (
         "at least "
         if dead_letter_count == DEAD_LETTERS_COUNTED_MAX and not sqs_dead_letter_queue
         else ""
     )
     waiting_text = (
-        "an unknown number" if dead_letter_count is None else f"{at_least}{dead_letter_count:,}"
+        "an unknown number"
+        if dead_letter_count is None
+        else f"{lower_bound_prefix}{dead_letter_count:,}"
     )
-    dead_letters_text = f"dead letters: {waiting_text} waiting, {details.dead:,} not stored yet"
+    dead_letters_text = (
+        f"dead letters: {waiting_text} waiting, {queue_description.dead:,} not stored yet"
+    )
     if sqs_dead_letter_queue:
         dead_letters_text += f"\n{sqs_dead_letter_queue.summary} {sqs_dead_letter_queue.advice}"
     sections = [
         "\n".join(header_lines),
         counts_text,
         dead_letters_text,
-        format_table([content["totals"]]),
-        format_queue_definition(content),
+        format_table([json_result["totals"]]),
+        format_queue_definition(json_result),
     ]
-    print_result("\n\n".join(sections), content, output)
+    print_result("\n\n".join(sections), json_result, output)
 
 
 async def _count_dead_letters(
@@ -151,8 +163,8 @@ async def _count_dead_letters(
         return 0, None
     try:
         async with asyncio.timeout(COUNT_TIMEOUT_S):
-            if in_sqs := await find_sqs_dead_letter_queue(admin, queue):
-                return in_sqs.messages, in_sqs
+            if sqs_dead_letter_queue := await find_sqs_dead_letter_queue(admin, queue):
+                return sqs_dead_letter_queue.messages, sqs_dead_letter_queue
             return await admin.purge_dead_letters(
                 queue.name, limit=DEAD_LETTERS_COUNTED_MAX, validate_only=True
             ), None
@@ -234,10 +246,10 @@ def queue_definition(queue: QueueDescription) -> dict[str, Any]:
     }
 
 
-def format_queue_definition(content: dict[str, Any]) -> str:
-    """Format a queue's bindings, labels and settings as tables. `content` is from `queue_definition`."""
-    labels = [{"label": name, "value": value} for name, value in content["labels"].items()]
-    tables = content["bindings"], labels, content["settings"]
+def format_queue_definition(definition: dict[str, Any]) -> str:
+    """Format a queue's bindings, labels and settings as tables. `definition` is from `queue_definition`."""
+    labels = [{"label": name, "value": value} for name, value in definition["labels"].items()]
+    tables = definition["bindings"], labels, definition["settings"]
     return "\n\n".join(format_table(rows) for rows in tables if rows)
 
 
@@ -254,23 +266,35 @@ def _queue_row(queue: QueueDescription, output: OutputFormat) -> dict[str, Any]:
     }
     if output is OutputFormat.JSON:
         return row | {"backlog_is_upper_bound": queue.backlog_is_upper_bound}
-    bounds = {
+    is_upper_bound_by_column = {
         "backlog": queue.backlog_is_upper_bound,
         "ready": queue.ready_is_upper_bound,
         "delayed": queue.ready_is_upper_bound,
         "unread": queue.unread_is_upper_bound,
     }
-    return row | {name: f"<={row[name]}" for name, is_so in bounds.items() if is_so and row[name]}
+    return row | {
+        name: f"<={row[name]}"
+        for name, is_upper_bound in is_upper_bound_by_column.items()
+        if is_upper_bound and row[name]
+    }
 
 
 def _message_rate_columns(
-    previous: QueueDescription | None, now: QueueDescription, seconds: float
+    previous_description: QueueDescription | None,
+    current_description: QueueDescription,
+    elapsed_s: float,
 ) -> dict[str, Any]:
-    if previous is None:
+    if previous_description is None:
         return dict.fromkeys(_RATE_COLUMNS)
     return {
         column: round(
-            max(0, getattr(now.totals, name) - getattr(previous.totals, name)) / seconds, 1
+            max(
+                0,
+                getattr(current_description.totals, counter_name)
+                - getattr(previous_description.totals, counter_name),
+            )
+            / elapsed_s,
+            1,
         )
-        for column, name in _RATE_COLUMNS.items()
+        for column, counter_name in _RATE_COLUMNS.items()
     }

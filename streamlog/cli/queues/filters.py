@@ -23,8 +23,8 @@ _CONDITION_SYNTAX: Final = (
 _FLAGS_BY_FIELD: Final = {"all_of": "--header", "any_of": "--any-header", "none_of": "--not-header"}
 
 
-def _header_condition_option(name: str, meaning: str) -> Any:
-    return typer.Option(_FLAGS_BY_FIELD[name], metavar="CONDITION", help=meaning)
+def _header_condition_option(field_name: str, help_text: str) -> Any:
+    return typer.Option(_FLAGS_BY_FIELD[field_name], metavar="CONDITION", help=help_text)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -71,11 +71,11 @@ class FilterOptions(OptionGroup):
 
 def format_filter_as_options(binding: Binding) -> str:
     """Return the command-line options that would create the binding's filter."""
-    words = ["--key", binding.key] if binding.key else []
-    for name, flag in _FLAGS_BY_FIELD.items():
-        for condition in getattr(binding, name):
-            words += flag, _format_header_condition(condition)
-    return printable(shlex.join(words))
+    option_arguments = ["--key", binding.key] if binding.key else []
+    for field_name, flag in _FLAGS_BY_FIELD.items():
+        for condition in getattr(binding, field_name):
+            option_arguments += flag, _format_header_condition(condition)
+    return printable(shlex.join(option_arguments))
 
 
 def _parse_header_condition(text: str) -> HeaderCondition:
@@ -99,9 +99,9 @@ def _parse_header_condition(text: str) -> HeaderCondition:
 
 
 def _format_header_condition(condition: HeaderCondition) -> str:
-    for sign, value in (("=", condition.equals), ("^=", condition.prefix)):
+    for operator_text, value in (("=", condition.equals), ("^=", condition.prefix)):
         if value is not None:
-            return f"{condition.name}{sign}{printable(value)}"
+            return f"{condition.name}{operator_text}{printable(value)}"
     bound_texts = [
         "" if bound is None else str(bound).removesuffix(".0")
         for bound in (condition.least, condition.most)

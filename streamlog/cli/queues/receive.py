@@ -1,6 +1,7 @@
-"""The `streamlog queue receive` command.
+"""The `streamlog queue receive` command, which prints a queue's messages.
 
-Invariant: a message is settled only after it has been written. If the write fails, it is released.
+Invariant: a message is acknowledged, rejected or otherwise settled only after it has been printed.
+If printing fails, the message is released back to the queue.
 """
 
 from __future__ import annotations
@@ -94,11 +95,13 @@ def receive_messages(
         remaining_count = count
         async with (
             decoder,
-            Queue(name=queue, **target.client_arguments(), policy=command_call_policy()) as source,
+            Queue(
+                name=queue, **target.client_arguments(), policy=command_call_policy()
+            ) as queue_client,
         ):
             while remaining_count and (
                 received_count := await _print_and_settle_batch(
-                    source, remaining_count, timeout, printer, decoder, then
+                    queue_client, remaining_count, timeout, printer, decoder, then
                 )
             ):
                 remaining_count -= received_count
@@ -113,24 +116,24 @@ def receive_messages(
 
 
 async def _print_and_settle_batch(
-    source: Queue,
-    count: int,
+    queue_client: Queue,
+    messages_max: int,
     timeout_s: int,
     printer: Printer,
     decoder: DisplayDecoder,
     settle_action: SettleAction,
 ) -> int:
     """Receive one batch of messages, print and settle them, and return how many there were."""
-    count = min(count, RECEIVE_MESSAGES_MAX)
-    messages: list[Any] = await source.receive(count, timeout_ms=timeout_s * 1_000)
+    messages_max = min(messages_max, RECEIVE_MESSAGES_MAX)
+    messages: list[Any] = await queue_client.receive(messages_max, timeout_ms=timeout_s * 1_000)
     try:
         await decoder.load_schemas(messages)
         sys.stdout.buffer.write(b"".join(map(printer, messages)))
         sys.stdout.buffer.flush()
     except (OSError, asyncio.CancelledError):
-        await source.release(messages)
+        await queue_client.release(messages)
         raise
-    if not await getattr(source, settle_action)(messages):
+    if not await getattr(queue_client, settle_action)(messages):
         print_note("the leases had expired, so these messages may be delivered again")
     return len(messages)
 

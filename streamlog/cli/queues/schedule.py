@@ -35,7 +35,7 @@ from streamlog.model.text import bytes_as_json_field
 if TYPE_CHECKING:
     from streamlog.client import Client, ScheduledMessage
 
-SHOWN_BYTES: Final = 40
+SCHEDULED_PREVIEW_BYTES: Final = 40
 """How many bytes of a key or value a table shows."""
 
 MessageIdArgument = Annotated[
@@ -83,22 +83,28 @@ def schedule_record(
     output: OutputOption = OutputFormat.TABLE,
 ) -> None:
     """Schedule a record for later, and print its id."""
-    of_key = schema_options.for_key()
-    of_value = schema_options.for_value()
-    options = _parse_delay_or_due_time(delay, at) | {
+    key_schema_choice = schema_options.for_key()
+    value_schema_choice = schema_options.for_value()
+    schedule_arguments = _parse_delay_or_due_time(delay, at) | {
         "headers": [parse_header(text) for text in header or []]
     }
-    id_ = secrets.token_hex(16) if message_id is None else message_id
+    effective_message_id = secrets.token_hex(16) if message_id is None else message_id
 
     async def schedule(client: Client) -> bool:
-        key_data = None if key is None else await of_key.encode_argument(target, key)
-        data = await of_value.encode_argument(target, value)
-        return await client.try_schedule(topic, data, key=key_data, message_id=id_, **options)
+        encoded_key = None if key is None else await key_schema_choice.encode_argument(target, key)
+        encoded_value = await value_schema_choice.encode_argument(target, value)
+        return await client.try_schedule(
+            topic,
+            encoded_value,
+            key=encoded_key,
+            message_id=effective_message_id,
+            **schedule_arguments,
+        )
 
     is_new = _run_with_client(target, schedule)
-    print_result(id_, {"topic": topic, "id": id_}, output)
+    print_result(effective_message_id, {"topic": topic, "id": effective_message_id}, output)
     if message_id is not None and not is_new:
-        print_note(f"{id_!r} was scheduled before, so nothing was added")
+        print_note(f"{effective_message_id!r} was scheduled before, so nothing was added")
 
 
 def list_scheduled(
@@ -116,12 +122,12 @@ def list_scheduled(
         client: Client,
     ) -> tuple[list[ScheduledMessage], int, str, DisplayDecoder]:
         fetched_messages: list[ScheduledMessage] = []
-        token = ""
+        page_token = ""
         while True:
             limit = min(count - len(fetched_messages), PAGE_MESSAGES_MAX)
-            page = await client.list_scheduled(topic, limit=limit, page_token=token)
+            page = await client.list_scheduled(topic, limit=limit, page_token=page_token)
             fetched_messages += page.messages
-            if not (token := page.next_page_token) or len(fetched_messages) == count:
+            if not (page_token := page.next_page_token) or len(fetched_messages) == count:
                 decoder = DisplayDecoder(None if no_decode else client.admin)
                 await decoder.load_schemas(fetched_messages)
                 return fetched_messages, page.total, page.problem, decoder
@@ -165,11 +171,11 @@ def reschedule_message(
 
 
 def _run_with_client(
-    target: TargetCluster, call: Callable[[Client], Awaitable[ResultT]]
+    target: TargetCluster, client_operation: Callable[[Client], Awaitable[ResultT]]
 ) -> ResultT:
     async def work() -> ResultT:
         async with new_command_client(target) as client:
-            return await call(client)
+            return await client_operation(client)
 
     return run_command(work(), target)
 
@@ -192,9 +198,9 @@ def _parse_delay_or_due_time(delay: str | None, due_time: str | None) -> dict[st
     return {"delay": delay_ms / 1_000}
 
 
-def _not_pending_error(topic: str, id_: str) -> CommandFailed:
+def _not_pending_error(topic: str, message_id: str) -> CommandFailed:
     return CommandFailed(
-        f"{id_!r} is not pending: it was sent or cancelled, or never scheduled;"
+        f"{message_id!r} is not pending: it was sent or cancelled, or never scheduled;"
         f" see 'streamlog schedule list {topic}'"
     )
 
@@ -211,7 +217,10 @@ def _scheduled_message_row(message: ScheduledMessage, decoder: DisplayDecoder) -
     if message.held_reason:
         leading_columns["state"] = "held"
     return leading_columns | {
-        name: printable(data[:SHOWN_BYTES]) + "..." * (len(data) > SHOWN_BYTES) if data else None
+        name: printable(data[:SCHEDULED_PREVIEW_BYTES])
+        + "..." * (len(data) > SCHEDULED_PREVIEW_BYTES)
+        if data
+        else None
         for name, data in (
             ("key", decoder.as_text(message.key)),
             ("value", decoder.as_text(message.value)),

@@ -1,4 +1,7 @@
-"""The `streamlog queue work` command, which checks its options and starts the supervisor."""
+"""The `streamlog queue work` command, which runs a Python function on each message of a queue.
+
+This module checks the options, and starts the supervisor of the worker processes.
+"""
 
 from __future__ import annotations
 
@@ -85,17 +88,17 @@ def run_workers(
     from streamlog.tools.queue_worker.supervisor import WorkerSupervisor
     from streamlog.tools.queue_worker.worker_process import WorkerProcessOptions, no_module_error
 
-    module, _, function = handler.partition(":")
-    if module.endswith(".py") and function and not _module_exists(module):
-        suggested_module = os.path.relpath(module).removesuffix(".py").replace("/", ".").lstrip(".")
-        error_message = (
-            f"{module!r} is a file name, not a module name; give {suggested_module}:{function}"
+    module_name, _, function_name = handler.partition(":")
+    if module_name.endswith(".py") and function_name and not _module_exists(module_name):
+        suggested_module = (
+            os.path.relpath(module_name).removesuffix(".py").replace("/", ".").lstrip(".")
         )
+        error_message = f"{module_name!r} is a file name, not a module name; give {suggested_module}:{function_name}"
         raise CommandFailed(error_message, EXIT_USAGE)
     if not re.fullmatch(r"[\w.]+:[\w.]+", handler) or handler.startswith("."):
         error_message = f"the handler is {handler!r}; give MODULE:FUNCTION, such as shop.mails:send"
         raise CommandFailed(error_message, EXIT_USAGE)
-    queue_name = module.rpartition(".")[2] if queue is None else queue
+    queue_name = module_name.rpartition(".")[2] if queue is None else queue
     worker_options = WorkerProcessOptions(
         target.client_arguments,
         queue_name,
@@ -119,8 +122,8 @@ def run_workers(
     try:
         run_command(check_queue(), target)
     except CommandFailed:
-        if queue is None and not _module_exists(module):  # The queue's name has the same typo.
-            raise no_module_error(module) from None
+        if queue is None and not _module_exists(module_name):  # The queue's name has the same typo.
+            raise no_module_error(module_name) from None
         raise
     raise typer.Exit(WorkerSupervisor(worker_options, processes, _print_status).run())
 
@@ -156,5 +159,5 @@ def _print_status(text: str) -> None:
     try:
         echo(text, err=True)
     except OSError:
-        with Path(os.devnull).open("w") as nowhere:  # Python flushes the line again at exit.
-            os.dup2(nowhere.fileno(), sys.stderr.fileno())
+        with Path(os.devnull).open("w") as null_device:  # Python flushes the line again at exit.
+            os.dup2(null_device.fileno(), sys.stderr.fileno())

@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from streamlog.client import Admin
     from streamlog.client.schemas.decoding import DecodedValue, LenientDecoder
 
-NOTES_MAX: Final = 10
-"""The number of schema ids whose problems are reported."""
+REPORTED_SCHEMA_IDS_MAX: Final = 10
+"""The most schema ids for which a command tells the user that keys or values could not be decoded."""
 
 NoDecodeFlag = Annotated[
     bool,
@@ -104,7 +104,7 @@ class DisplayDecoder:
             return to_json_bytes(decode_result.value)
         return to_json_bytes(None if data is None else data.decode(errors="replace"))
 
-    def as_json_fields(self, name: str, data: bytes | None) -> dict[str, Any]:
+    def as_json_fields(self, field_name: str, data: bytes | None) -> dict[str, Any]:
         """Return the fields that represent a record's key or value in JSON output.
 
         Decoded data is accompanied by its schema id and by its original bytes in base64.
@@ -114,11 +114,11 @@ class DisplayDecoder:
             or data is None
             or (decode_result := self._try_decode(data)) is None
         ):
-            return bytes_as_json_field(name, data)
+            return bytes_as_json_field(field_name, data)
         return {
-            name: decode_result.value,
-            f"{name}_schema_id": decode_result.schema_id,
-            f"{name}_base64": base64.b64encode(data).decode(),
+            field_name: decode_result.value,
+            f"{field_name}_schema_id": decode_result.schema_id,
+            f"{field_name}_base64": base64.b64encode(data).decode(),
         }
 
     def _try_decode(self, data: bytes | None) -> DecodedValue | None:
@@ -133,7 +133,7 @@ class DisplayDecoder:
         should_report = decode_result.schema_id not in self._reported_schema_ids and (
             not decode_result.is_unknown or sys.stderr.isatty()
         )
-        if should_report and len(self._reported_schema_ids) < NOTES_MAX:
+        if should_report and len(self._reported_schema_ids) < REPORTED_SCHEMA_IDS_MAX:
             self._reported_schema_ids.add(decode_result.schema_id)
             print_note(f"a key or a value is printed as it is stored. {decode_result.problem}")
         return None

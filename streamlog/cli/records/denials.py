@@ -25,16 +25,16 @@ async def explaining_denials(operation: Operation, **actions: str) -> AsyncItera
     try:
         yield
     except PermissionDenied as error:
-        details = error.metadata
-        type_name = details.get("resource_type", "")
+        error_metadata = error.metadata
+        type_name = error_metadata.get("resource_type", "")
         if (action := actions.get(type_name.lower())) is None:
             raise
-        resource_text = describe_resource(ResourceType[type_name], details.get("name", ""))
+        resource_text = describe_resource(ResourceType[type_name], error_metadata.get("name", ""))
         if not error.message.endswith(resource_text):  # The node's message explains a pattern.
             raise
-        is_lookup = details["operation"] == Operation.DESCRIBE.name
+        was_describe_denied = error_metadata["operation"] == Operation.DESCRIBE.name
         raise CommandFailed(
-            f"{error.reason}: {details['principal']} may not {action} {resource_text};"
+            f"{error.reason}: {error_metadata['principal']} may not {action} {resource_text};"
             f" ask for {operation.name} on {resource_text}"
-            + (", which includes DESCRIBE" if is_lookup else "")
+            + (", which includes DESCRIBE" if was_describe_denied else "")
         ) from error

@@ -25,7 +25,10 @@ if TYPE_CHECKING:
 _CSV_FORMATS: Final = {"csv": None, "tsv": "\t"}
 """Maps each tabular format to its delimiter, or to None if the delimiter is detected."""
 _JSON_FORMATS: Final = {"json": None, "json-records": True, "json-values": False}
-"""Maps each JSON format to whether its objects are records, or to None if that is detected."""
+"""Maps each JSON input format to whether its objects are whole records (True) or only values (False).
+
+None means that this is detected from the input.
+"""
 _FORMATS_BY_SUFFIX: Final = {".csv": "csv", ".tsv": "tsv", ".json": "json"}
 
 KeyFieldOption = Annotated[
@@ -128,7 +131,7 @@ class InputOptions:
         return separator
 
     def build_splitter_and_parser(
-        self, source: int, file: Path | None, note: Callable[[str], None]
+        self, input_descriptor: int, file: Path | None, print_note: Callable[[str], None]
     ) -> tuple[InputSplitter, Parser]:
         """Return a splitter and a parser for the input's format.
 
@@ -136,9 +139,9 @@ class InputOptions:
         them into a record.
 
         Args:
-            source: The file descriptor of the input.
+            input_descriptor: The file descriptor of the input.
             file: The name of the input, if it has one.
-            note: Called with each remark for the user.
+            print_note: Called with each remark for the user.
 
         Raises:
             CommandFailed: An option is wrong, or options contradict each other.
@@ -149,7 +152,9 @@ class InputOptions:
             from streamlog.tools.record_formats.csv_input import CsvInput
 
             csv_input = CsvInput(
-                self._csv_options(input_format), self._key_and_timestamp_fields(note), note
+                self._csv_options(input_format),
+                self._key_and_timestamp_fields(print_note),
+                print_note,
             )
             return csv_input, csv_input.parse
         splitter: InputSplitter
@@ -157,11 +162,11 @@ class InputOptions:
         if input_format in _JSON_FORMATS:
             from streamlog.tools.record_formats.json_input import JsonInput
 
-            fields = self._key_and_timestamp_fields(note)
-            are_records = False if fields.names else _JSON_FORMATS[input_format]
+            key_and_timestamp_fields = self._key_and_timestamp_fields(print_note)
+            are_records = False if key_and_timestamp_fields.names else _JSON_FORMATS[input_format]
             splitter = json_input = JsonInput(
-                fields,
-                note,
+                key_and_timestamp_fields,
+                print_note,
                 encoding=self.encoding,
                 raw=self.raw,
                 are_records=are_records,
@@ -170,27 +175,27 @@ class InputOptions:
             parse = json_input.parse
         else:
             parse = self._line_parser()
-            has_windows_endings = _has_windows_line_endings(self.template, source)
+            has_windows_endings = _has_windows_line_endings(self.template, input_descriptor)
             splitter = LineSplitter(
-                note, encoding=self.encoding, windows=has_windows_endings, raw=self.raw
+                print_note, encoding=self.encoding, windows=has_windows_endings, raw=self.raw
             )
             suggested_format = file and _FORMATS_BY_SUFFIX.get(file.suffix.lower())
             if suggested_format and not self._given_flags("template", "key_separator", "raw"):
                 line_treatment = (
                     "read as one value" if "value" in self.encoded else "stored as it is"
                 )
-                note(
+                print_note(
                     f"each line of {file} is {line_treatment}; -f {suggested_format} reads its fields"
                 )
         if self.null is not None:
             parse = parser.with_null_marker(parse, os.fsencode(self.null))
         return splitter, parse
 
-    def _given_flags(self, *names: str) -> list[str]:
-        """Return the flags, such as "--raw", of the options in `names` that the user has set."""
+    def _given_flags(self, *option_names: str) -> list[str]:
+        """Return the flags, such as "--raw", of the options in `option_names` that the user has set."""
         return [
             "--format" if name == "template" else f"--{name.replace('_', '-')}"
-            for name in names
+            for name in option_names
             if getattr(self, name) is not None and getattr(self, name) is not False
         ]
 
@@ -204,8 +209,8 @@ class InputOptions:
                 f"--format {self.template!r} is unknown; use {', '.join([*_CSV_FORMATS, *_JSON_FORMATS])}, or a"
                 r" template such as '%k\t%v\n'"
             )
-        for names in (("raw", "encoding"), ("key", "key_separator", "template")):
-            if len(given_flags := self._given_flags(*names)) > 1:
+        for exclusive_option_names in (("raw", "encoding"), ("key", "key_separator", "template")):
+            if len(given_flags := self._given_flags(*exclusive_option_names)) > 1:
                 raise _usage_error(f"{' and '.join(given_flags)} exclude each other")
         csv_flags = self._given_flags(
             "delimiter", "columns", "skip_lines", "decimal_mark", "column_type"
@@ -228,17 +233,17 @@ class InputOptions:
             return parser.template_parser(self.template)
         return parser.value_parser(None if self.key is None else os.fsencode(self.key))
 
-    def _key_and_timestamp_fields(self, note: Callable[[str], None]) -> KeyAndTimestampFields:
+    def _key_and_timestamp_fields(self, print_note: Callable[[str], None]) -> KeyAndTimestampFields:
         from streamlog.tools.record_formats.field_times import TimestampFieldParser
         from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields
 
-        times = None
+        timestamp_parser = None
         if self.timestamp_field is not None:
-            times = TimestampFieldParser(
-                self.timestamp_field, self.timestamp_format, self.time_zone, note
+            timestamp_parser = TimestampFieldParser(
+                self.timestamp_field, self.timestamp_format, self.time_zone, print_note
             )
         return KeyAndTimestampFields(
-            self.key_field, times, time_is_optional=self.timestamp is not None
+            self.key_field, timestamp_parser, time_is_optional=self.timestamp is not None
         )
 
     def _csv_options(self, input_format: str) -> CsvOptions:
@@ -263,27 +268,27 @@ class InputOptions:
                 raise _usage_error(
                     f"--columns {self.columns!r} is not a list of names, such as id,city"
                 )
-        types = {}
+        types_by_column = {}
         for text in self.column_type or ():
-            name, _, kind = text.rpartition("=")
-            if not name or kind not in list(ColumnType):
+            name, _, type_name = text.rpartition("=")
+            if not name or type_name not in list(ColumnType):
                 allowed_types = ", ".join(ColumnType)
                 raise _usage_error(
                     f"--column-type {text!r} is not NAME=TYPE; the types are {allowed_types}"
                 )
-            types[name] = ColumnType(kind)
+            types_by_column[name] = ColumnType(type_name)
         return CsvOptions(
             delimiter=delimiter,
             columns=columns,
             skip_lines=self.skip_lines or 0,
             decimal_mark=self.decimal_mark,
-            types=types,
+            types=types_by_column,
             null=self.null,
             encoding=self.encoding,
         )
 
 
-def _has_windows_line_endings(template: str | None, source: int) -> bool | None:
+def _has_windows_line_endings(template: str | None, input_descriptor: int) -> bool | None:
     """Return whether the input's lines may end with CRLF, or None to detect that from the first line."""
     if template is None:
         return None
@@ -291,7 +296,7 @@ def _has_windows_line_endings(template: str | None, source: int) -> bool | None:
         return True
     # A file may have been saved on Windows. Piped input follows the template exactly, so a carriage
     # return at the end of a value belongs to the value.
-    return None if stat.S_ISREG(os.fstat(source).st_mode) else False
+    return None if stat.S_ISREG(os.fstat(input_descriptor).st_mode) else False
 
 
 def _usage_error(message: str) -> CommandFailed:

@@ -34,7 +34,10 @@ _RANGE_WITH_END: Final = re.compile(
     rf"(.+):({'|'.join(POSITION_KEYWORDS)}|@.*|[0-9]{{4}}-[0-9]{{2}}-.*|{RELATIVE_TIME_PATTERN.pattern})",
     re.IGNORECASE,
 )
-"""Splits a range at the colon before its end. Times contain colons of their own."""
+"""The pattern that splits a range of log positions, such as `-2h:-1h`, into its start and its end.
+
+It must recognize the forms of the end, because times contain colons of their own.
+"""
 _OFFSET_RANGE: Final = re.compile(
     r"(start|earliest|beginning|oldest|[0-9]+):([0-9]+)", re.IGNORECASE
 )
@@ -94,15 +97,22 @@ def group_reset_policy(position_range: PositionRange) -> ResetPolicy:
 
 
 def _parse_with_local_time(
-    read: Callable[[str, str, int, AddTimeZone], _Read], option: str, text: str, now_ms: int | None
+    parse_text: Callable[[str, str, int, AddTimeZone], _Read],
+    option: str,
+    text: str,
+    now_ms: int | None,
 ) -> _Read:
     def local(moment: datetime) -> datetime:
         local_moment = moment.astimezone()
-        local_time = f"{local_moment.isoformat()} ({local_moment.tzname()})"
-        typer.echo(f"note: {text.removeprefix('@')} is taken as local time: {local_time}", err=True)
+        local_time_text = f"{local_moment.isoformat()} ({local_moment.tzname()})"
+        typer.echo(
+            f"note: {text.removeprefix('@')} is taken as local time: {local_time_text}", err=True
+        )
         return local_moment
 
     try:
-        return read(option, text, time.time_ns() // 1_000_000 if now_ms is None else now_ms, local)
+        return parse_text(
+            option, text, time.time_ns() // 1_000_000 if now_ms is None else now_ms, local
+        )
     except ValueError as error:
         raise CommandFailed(str(error), EXIT_USAGE) from None

@@ -69,15 +69,15 @@ def make_template_printer(template: str, decoder: DisplayDecoder | None = None) 
         if {TemplateField(field_name[0]), TemplateField(field_name[0], "json")}
         & set(template_pieces)
     ]
-    writers = [
+    piece_printers = [
         _make_template_piece_printer(template_piece, decoder)
         if isinstance(template_piece, TemplateLiteral)
         else with_terminal_escaping(_make_template_piece_printer(template_piece, decoder))
         for template_piece in template_pieces
     ]
-    if len(writers) == 1:
-        return writers[0]
-    return lambda record: b"".join([write(record) for write in writers])
+    if len(piece_printers) == 1:
+        return piece_printers[0]
+    return lambda record: b"".join([print_piece(record) for print_piece in piece_printers])
 
 
 def format_raw_value(record: ConsumerRecord) -> bytes:
@@ -118,7 +118,7 @@ _PLAIN_FIELD_PRINTERS: Final[Mapping[str, Printer]] = {
     "V": lambda record: b"%d" % (-1 if record.value is None else len(record.value)),
     "H": lambda record: b"%d" % len(record.headers),
 }
-"""The template fields that take no argument in braces."""
+"""The function that prints each `--format` placeholder with no argument in braces, by its letter."""
 
 
 def _make_template_piece_printer(template_piece: TemplatePiece, decoder: DisplayDecoder) -> Printer:
@@ -141,8 +141,8 @@ def _make_template_piece_printer(template_piece: TemplatePiece, decoder: Display
         case "h":
             return _make_headers_printer(template_piece.argument)
         case "i":
-            numbers = count(1)
-            return lambda _record: b"%d" % next(numbers)
+            record_numbers = count(1)
+            return lambda _record: b"%d" % next(record_numbers)
         case letter:
             return _PLAIN_FIELD_PRINTERS[letter]
 
@@ -190,24 +190,31 @@ def _key_or_value_encoder(
             )
 
 
-def _make_headers_printer(argument: str | None) -> Printer:
-    if argument is not None and "%" not in argument:
-        name = argument
+def _make_headers_printer(template_argument: str | None) -> Printer:
+    if template_argument is not None and "%" not in template_argument:
+        wanted_header_name = template_argument
         return lambda record: b",".join(
-            [value or b"" for header_name, value in record.headers if header_name == name]
+            [
+                value or b""
+                for header_name, value in record.headers
+                if header_name == wanted_header_name
+            ]
         )
-    template = "%k=%v" if argument is None else argument
+    template = "%k=%v" if template_argument is None else template_argument
     template_pieces = parse_template(f"{_FORMAT_FLAG} %h{{…}}", template, _HEADER_TEMPLATE_FIELDS)
-    writers = [
+    piece_printers = [
         _make_template_piece_printer(template_piece, _NO_DECODING)
         for template_piece in template_pieces
     ]
-    separator = b"," if argument is None else b""
+    separator = b"," if template_argument is None else b""
 
     def write(record: ConsumerRecord) -> bytes:
         headers: list[Any] = [_Header(name.encode(), value) for name, value in record.headers]
         return separator.join(
-            [b"".join([writer(header) for writer in writers]) for header in headers]
+            [
+                b"".join([print_piece(header) for print_piece in piece_printers])
+                for header in headers
+            ]
         )
 
     return write

@@ -204,8 +204,8 @@ def produce(
     timestamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
     if from_line > 1 and from_object > 1:
         raise CommandFailed("--from-line and --from-object exclude each other", EXIT_USAGE)
-    schemas = (schema_options.for_key(), schema_options.for_value())
-    options = InputOptions(
+    schema_choices = (schema_options.for_key(), schema_options.for_value())
+    input_options = InputOptions(
         template=template,
         key=key,
         key_separator=key_separator,
@@ -223,14 +223,16 @@ def produce(
         decimal_mark=decimal_mark,
         column_type=column_type or None,
         encoded=[
-            schema_choice.part for schema_choice in schemas if schema_choice.subject is not None
+            schema_choice.part
+            for schema_choice in schema_choices
+            if schema_choice.subject is not None
         ],
     )
-    source = open_input(file)
-    splitter, parse = options.build_splitter_and_parser(source, file, print_note)
+    input_descriptor = open_input(file)
+    splitter, parse = input_options.build_splitter_and_parser(input_descriptor, file, print_note)
     if headers or partition is not None or timestamp_ms is not None:
         parse = parser.with_defaults(parse, headers, partition, timestamp_ms)
-    if os.isatty(source):
+    if os.isatty(input_descriptor):
         echo(
             "reading from the terminal: each line becomes a record; Ctrl-D ends the input", err=True
         )
@@ -263,14 +265,14 @@ def produce(
             if partition is not None:
                 writer.queue_of(partition)
             parse_and_encode = parse
-            if options.encoded:
+            if input_options.encoded:
                 from streamlog.tools.record_formats.schema_input import with_schema_encoding
 
                 key_serializer, value_serializer = [
-                    await schema_choice.fetch_serializer(target) for schema_choice in schemas
+                    await schema_choice.fetch_serializer(target) for schema_choice in schema_choices
                 ]
                 parse_and_encode = with_schema_encoding(
-                    parse, key_serializer, value_serializer, is_table=options.is_csv_or_tsv
+                    parse, key_serializer, value_serializer, is_table=input_options.is_csv_or_tsv
                 )
             produce_run = ProduceRun(
                 producer,
@@ -278,14 +280,14 @@ def produce(
                 splitter,
                 parse_and_encode,
                 progress,
-                separator=options.separator,
+                separator=input_options.separator,
                 start=("object", from_object) if from_object > 1 else ("line", from_line),
                 pacer=pacer,
                 report=ProduceReport(topic, output, each=report),
                 note=print_note,
             )
             try:
-                await produce_run.send_all(read_lines(source, splitter))
+                await produce_run.send_all(read_lines(input_descriptor, splitter))
             except ProduceInterrupted as interruption:
                 echo(interruption.message, err=True)
                 raise typer.Exit(interruption.exit_code) from None
@@ -296,8 +298,8 @@ def produce(
 
 def parse_header(text: str) -> tuple[str, bytes | None]:
     """Parse a value of `--header`. Raises CommandFailed."""
-    name, equals, value = text.partition("=")
-    if not equals or not name:
+    name, equals_sign, value = text.partition("=")
+    if not equals_sign or not name:
         raise CommandFailed(f"--header {text!r} is not NAME=VALUE", EXIT_USAGE)
     return name, os.fsencode(value)
 

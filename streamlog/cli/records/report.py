@@ -55,22 +55,24 @@ class ProduceReport:
             self._pending_lines.append(self._format_result(number, metadata, error))
 
     def _format_result(
-        self, number: int, metadata: RecordMetadata | None, error: ClientError | None
+        self, record_number: int, metadata: RecordMetadata | None, error: ClientError | None
     ) -> str:
         if self._output is OutputFormat.JSON:
-            content: dict[str, Any] = {"record": number, "topic": self._topic}
+            json_result: dict[str, Any] = {"record": record_number, "topic": self._topic}
             if metadata is not None:
-                content |= {
+                json_result |= {
                     "partition": metadata.partition,
                     "offset": metadata.offset,
                     "timestamp_ms": metadata.timestamp_ms,
                 }
             else:
-                content["error"] = str(error)
-            return json.dumps(content) + "\n"
+                json_result["error"] = str(error)
+            return json.dumps(json_result) + "\n"
         if metadata is None:
-            return f"record {number}: not acknowledged: {error}\n"
-        return f"record {number}: {self._topic}/{metadata.partition} offset {metadata.offset}\n"
+            return f"record {record_number}: not acknowledged: {error}\n"
+        return (
+            f"record {record_number}: {self._topic}/{metadata.partition} offset {metadata.offset}\n"
+        )
 
     def _print_pending_lines(self) -> None:
         lines = self._pending_lines
@@ -101,7 +103,7 @@ class ProduceReport:
         self.check()
         if self._prints_each_record or self._output is not OutputFormat.JSON:
             return
-        content = {
+        json_summary = {
             "topic": self._topic,
             "records": self._stored_count,
             "failed": self._failed_count,
@@ -119,4 +121,4 @@ class ProduceReport:
                 )
             ],
         }
-        sys.stdout.write(json.dumps(content) + "\n")
+        sys.stdout.write(json.dumps(json_summary) + "\n")

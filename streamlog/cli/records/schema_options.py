@@ -79,7 +79,7 @@ class SchemaChoice:
     """
 
     part: str
-    """Either "key" or "value"."""
+    """The part of the record that the schema is for, which is either "key" or "value"."""
     subject: str | None
     version: int | None
     message: str | None

@@ -33,7 +33,10 @@ if TYPE_CHECKING:
     from streamlog.client import Admin, SchemaDefinition
 
 _TYPES_BY_SUFFIX: Final = {".avsc": "AVRO", ".proto": "PROTOBUF"}
-"""The types that a file's name implies. Both Avro schemas and JSON Schemas are kept as .json."""
+"""The schema type that each file extension implies.
+
+The extension .json implies none, because both Avro schemas and JSON Schemas use it.
+"""
 
 SubjectArgument = Annotated[str, typer.Argument(metavar="SUBJECT", help="The name of the subject.")]
 SchemaFileArgument = Annotated[
@@ -106,14 +109,14 @@ async def get_schema(
         raise CommandFailed("give either a subject, with or without --version, or --id", EXIT_USAGE)
     if schema_id:
         schema = await admin.get_schema(schema_id)
-        content = {"schema_id": schema_id, "schema": asdict(schema)}
+        json_result = {"schema_id": schema_id, "schema": asdict(schema)}
     else:
         subject_version = await admin.get_subject_version(
             subject, version or "latest", include_deleted=deleted
         )
         schema = subject_version.schema
-        content = asdict(subject_version)
-    print_result(schema.text.removesuffix("\n"), content, output)
+        json_result = asdict(subject_version)
+    print_result(schema.text.removesuffix("\n"), json_result, output)
 
 
 async def register_schema(
@@ -159,12 +162,12 @@ async def check_compatibility(
     """
     schema = _load_schema_definition(file, schema_type, references)
     problems = await admin.check_compatibility(subject, schema)
-    advice = "" if problems else await _hint_if_subject_unknown(admin, subject)
+    unknown_subject_hint = "" if problems else await _hint_if_subject_unknown(admin, subject)
     text = "\n".join(problems) or f"the schema is compatible with {subject}"
-    if advice:
-        text = f"subject {subject!r} has no versions, so the schema would be its first; {advice}"
-    content = {"subject": subject, "compatible": not problems, "problems": problems}
-    print_result(text, content | {"has_versions": not advice}, output)
+    if unknown_subject_hint:
+        text = f"subject {subject!r} has no versions, so the schema would be its first; {unknown_subject_hint}"
+    json_result = {"subject": subject, "compatible": not problems, "problems": problems}
+    print_result(text, json_result | {"has_versions": not unknown_subject_hint}, output)
     if problems:
         raise CommandFailed(f"the schema is not compatible with {subject}")
 
@@ -192,17 +195,17 @@ async def delete_subject(
 
     The deletion is soft by default, so consumers can still get the schemas by their ids.
     """
-    remove = partial(admin.delete_subject, subject, version=version, permanent=permanent)
+    delete_versions = partial(admin.delete_subject, subject, version=version, permanent=permanent)
     verb = "permanently delete" if permanent else "soft-delete"
-    version_numbers = await remove(validate_only=True)
+    version_numbers = await delete_versions(validate_only=True)
     if not dry_run:
         versions_text = (
             f"version {version}" if version else format_count(len(version_numbers), "version")
         )
         await confirm(f"{verb} {versions_text} of {subject} at {target.bootstrap}?", yes=yes)
-        version_numbers = await remove()
+        version_numbers = await delete_versions()
     result_verb = f"would {verb}" if dry_run else f"{verb}d"
-    content = {
+    json_result = {
         "subject": subject,
         "versions": version_numbers,
         "permanent": permanent,
@@ -210,7 +213,7 @@ async def delete_subject(
     }
     print_result(
         f"{result_verb} {format_count(len(version_numbers), 'version')} of {subject}",
-        content,
+        json_result,
         output,
     )
 
@@ -259,7 +262,7 @@ async def show_or_set_config(
 ) -> None:
     """Show or change the compatibility level and the mode."""
     if unset or (compatibility, normalize, mode) != (None, None, None):
-        now = await admin.alter_subject_config(
+        subject_config = await admin.alter_subject_config(
             subject,
             compatibility=compatibility,
             normalize=normalize,
@@ -268,9 +271,13 @@ async def show_or_set_config(
             force=force,
         )
     else:
-        now = await admin.get_subject_config(subject)
+        subject_config = await admin.get_subject_config(subject)
     rows = [
-        {"setting": name, "value": getattr(now, name), "overridden": name in now.overridden}
+        {
+            "setting": name,
+            "value": getattr(subject_config, name),
+            "overridden": name in subject_config.overridden,
+        }
         for name in ("compatibility", "normalize", "mode")
     ]
     print_rows(rows, output, none="")

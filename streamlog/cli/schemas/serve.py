@@ -53,7 +53,7 @@ def run_registry_server(
     if install_hint := install_hint_if_missing(EXTRA):
         raise CommandFailed(install_hint)
     endpoint = HttpEndpoint.from_options(bind, https_cert_file, https_key_file)
-    addresses, trust, sources = cluster.resolve_bootstrap_and_tls()
+    addresses, tls_settings, setting_sources = cluster.resolve_bootstrap_and_tls()
     if endpoint.is_exposed and not endpoint.https:
         print_note(
             "passwords and schemas cross the network in clear text; give --https-cert-file,"
@@ -61,13 +61,15 @@ def run_registry_server(
         )
 
     async def main() -> None:
-        stop = process.stop_event_for_signals()
-        async with serving_registry(endpoint, addresses, trust, sources, insecure=insecure) as url:
+        stop_event = process.stop_event_for_signals()
+        async with serving_registry(
+            endpoint, addresses, tls_settings, setting_sources, insecure=insecure
+        ) as url:
             typer.echo(
                 f"Schema registry: schema.registry.url={url}\n"
                 f"  of the cluster at {addresses}\nCtrl-C stops it."
             )
-            await stop.wait()
+            await stop_event.wait()
 
     process.run_event_loop(main)
 
@@ -92,8 +94,8 @@ async def serving_registry(
             bootstrap, client_id="schema-registry", policy=command_call_policy(), security=login
         )
 
-    anonymous = "anybody" if insecure else "nobody" if endpoint.is_exposed else "local"
-    with endpoint.listen() as listener:
+    anonymous_access_mode = "anybody" if insecure else "nobody" if endpoint.is_exposed else "local"
+    with endpoint.listen() as listening_socket:
         try:
             logins = RegistryLogins(trust, connect)
         except ValueError as error:
@@ -101,7 +103,7 @@ async def serving_registry(
                 security.replace_argument_names(str(error), sources), EXIT_USAGE
             ) from None
         async with (
-            aclosing(RegistryApplication(logins, anonymous)) as gateway,
-            serving_asgi(gateway, listener, endpoint.https, CONNECTIONS_MAX),
+            aclosing(RegistryApplication(logins, anonymous_access_mode)) as gateway,
+            serving_asgi(gateway, listening_socket, endpoint.https, CONNECTIONS_MAX),
         ):
-            yield endpoint.url(listener)
+            yield endpoint.url(listening_socket)

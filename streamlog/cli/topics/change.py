@@ -41,7 +41,7 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.settings.setting import IntegerSetting, Setting, format_for_display
 from streamlog.model.settings.topic import CLEANUP_POLICY, TOPIC_SETTINGS, UNLIMITED, TopicConfig
 
-NO_RETENTION_NOTE = (
+RETENTION_IGNORED_NOTE = (
     "retention.ms and retention.bytes do not apply, because cleanup.policy is compact."
     " To apply them too, set it to compact,delete."
 )
@@ -103,15 +103,15 @@ async def create_topic(
         config=settings,
         validate_only=dry_run,
     )
-    replicas = len(topic.partitions[0].replica_node_ids)
+    replica_count = len(topic.partitions[0].replica_node_ids)
     print_result(
         f"{'would create' if dry_run else 'created'} {name}: "
-        f"{format_count(len(topic.partitions), 'partition')}, {format_count(replicas, 'replica')}",
+        f"{format_count(len(topic.partitions), 'partition')}, {format_count(replica_count, 'replica')}",
         {
             "topic": name,
             "id": None if dry_run else topic.topic_id,
             "partitions": len(topic.partitions),
-            "replicas": replicas,
+            "replicas": replica_count,
             "dry_run": dry_run,
         },
         output,
@@ -163,8 +163,8 @@ async def alter_topic(
     each partition has that many replicas. Clients are not interrupted. The command asks for
     confirmation only if retention would begin to delete the keys of a compacted topic.
     """
-    changes = parse_setting_pairs(set_ or [], TOPIC_SETTINGS)
-    has_settings = bool(changes or unset)
+    changed_settings = parse_setting_pairs(set_ or [], TOPIC_SETTINGS)
+    has_settings = bool(changed_settings or unset)
     if not has_settings and replication_factor is None:
         raise CommandFailed(
             "nothing to change: give --set KEY=VALUE, --unset KEY or --replication-factor N",
@@ -172,22 +172,22 @@ async def alter_topic(
         )
 
     lines: list[str] = []
-    content: dict[str, Any] = {"topic": topic}
+    json_result: dict[str, Any] = {"topic": topic}
     if replication_factor is not None:  # Validate this before changing any setting.
         await admin.set_replication_factor(topic, replication_factor, validate_only=True)
     if (
-        CLEANUP_POLICY in (*changes, *(unset or ()))
+        CLEANUP_POLICY in (*changed_settings, *(unset or ()))
         and await fetch_cleanup_policy(admin, topic) == "compact"
     ):
         wanted_config = await admin.alter_topic(
-            topic, config=changes, unset=unset or [], validate_only=True
+            topic, config=changed_settings, unset=unset or [], validate_only=True
         )
         await _confirm_retention_of_compacted(topic, wanted_config, yes=yes or dry_run)
     if has_settings:
         config = await admin.alter_topic(
-            topic, config=changes, unset=unset or [], validate_only=dry_run
+            topic, config=changed_settings, unset=unset or [], validate_only=dry_run
         )
-        _note_suspicious_retention(changes, config)
+        _note_suspicious_retention(changed_settings, config)
         setting_lines = [
             f"{key} = {format_for_display(TOPIC_SETTINGS, key, config[key])}"
             for key in sorted(config)
@@ -197,7 +197,7 @@ async def alter_topic(
             f"{topic} {differs_verb} from the defaults in:",
             *(f"  {setting_line}" for setting_line in setting_lines or ["nothing"]),
         ]
-        content["differs_from_defaults"] = dict(sorted(config.items()))
+        json_result["differs_from_defaults"] = dict(sorted(config.items()))
     if replication_factor is not None:
         assignments = await admin.set_replication_factor(
             topic, replication_factor, validate_only=dry_run
@@ -207,9 +207,9 @@ async def alter_topic(
             await wait_for_moves(admin, assignments, timeout)
         verb = "has" if should_wait else "would have" if dry_run else "is about to have"
         lines.append(f"{topic} {verb} {format_count(replication_factor, 'replica')}")
-        content["replication_factor"] = replication_factor
-        content["assignments"] = assignments_to_json(assignments)
-    print_result("\n".join(lines), {**content, "dry_run": dry_run}, output)
+        json_result["replication_factor"] = replication_factor
+        json_result["assignments"] = assignments_to_json(assignments)
+    print_result("\n".join(lines), {**json_result, "dry_run": dry_run}, output)
 
 
 async def add_partitions(
@@ -320,7 +320,7 @@ async def _delete_topics_one_by_one(admin: Admin, names: list[str]) -> None:
 
 
 def parse_setting_pairs(
-    setting_texts: Sequence[str], settings: Mapping[str, Setting[Any]]
+    setting_texts: Sequence[str], setting_definitions: Mapping[str, Setting[Any]]
 ) -> dict[str, str]:
     """Parse KEY=VALUE pairs, and convert values with units to plain numbers.
 
@@ -328,12 +328,12 @@ def parse_setting_pairs(
     """
     values_by_key: dict[str, str] = {}
     for setting_text in setting_texts:
-        key, equals, value = setting_text.partition("=")
-        if not equals or not key:
+        key, equals_sign, value = setting_text.partition("=")
+        if not equals_sign or not key:
             raise CommandFailed(f"{setting_text!r} is not key=value", EXIT_USAGE)
         if key in values_by_key:
             raise CommandFailed(f"{key} is given twice", EXIT_USAGE)
-        setting = settings.get(key)
+        setting = setting_definitions.get(key)
         if value == _KAFKA_UNLIMITED_VALUE and isinstance(setting, IntegerSetting):
             value = value if setting.unlimited is None else str(setting.unlimited)
         try:
@@ -359,32 +359,37 @@ async def _confirm_retention_of_compacted(
 ) -> None:
     """Ask for confirmation if a compacted topic's new settings would let retention delete its records."""
     config = TopicConfig.from_stored(overrides)
-    limits = [
+    retention_limit_texts = [
         f"{key} = {format_for_display(TOPIC_SETTINGS, key, config.value_text(key))}"
         for key in ("retention.ms", "retention.bytes")
         if config.has_delete_policy and config.value_text(key) != str(UNLIMITED)
     ]
-    if limits:
-        limits_text = " or ".join(limits)
+    if retention_limit_texts:
+        limits_text = " or ".join(retention_limit_texts)
         print_note(
             f"with this policy, even the latest record of a key is deleted beyond {limits_text}"
         )
         await confirm(f"let retention delete the records of {topic}?", yes=yes)
 
 
-def _note_suspicious_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:
+def _note_suspicious_retention(
+    changed_settings: Mapping[str, str], overrides: Mapping[str, str]
+) -> None:
     """Print a note if a new retention setting is probably a mistake.
 
     That is the case if the topic is only compacted, so that retention has no effect, or if the value is
     so small that its unit was probably forgotten.
     """
     if overrides.get(CLEANUP_POLICY) == "compact":
-        if any(key.startswith("retention.") for key in settings):
-            print_note(NO_RETENTION_NOTE)
+        if any(key.startswith("retention.") for key in changed_settings):
+            print_note(RETENTION_IGNORED_NOTE)
         return
-    for key, unit, example in (("retention.ms", "ms", "d"), ("retention.bytes", "bytes", "GiB")):
-        if re.fullmatch("[1-9][0-9]{0,2}", text := settings.get(key, "")):
+    for key, unit, example_unit in (
+        ("retention.ms", "ms", "d"),
+        ("retention.bytes", "bytes", "GiB"),
+    ):
+        if re.fullmatch("[1-9][0-9]{0,2}", text := changed_settings.get(key, "")):
             print_note(
                 f"{key}={text} means {text} {unit}, so records will be deleted almost at once;"
-                f" for more, add a unit, as in {key}={text}{example}"
+                f" for more, add a unit, as in {key}={text}{example_unit}"
             )

@@ -24,7 +24,7 @@ from streamlog.cli.output import (
 )
 from streamlog.cli.places import fetch_log_bounds
 from streamlog.cli.records.positions import parse_time
-from streamlog.cli.topics.change import NO_RETENTION_NOTE
+from streamlog.cli.topics.change import RETENTION_IGNORED_NOTE
 from streamlog.cli.transactions.holds import blocking_transactions_json, find_blocking_transactions
 from streamlog.model.internal_topics import is_internal
 from streamlog.model.position_specs import TIME_FORMS_HELP
@@ -117,7 +117,7 @@ async def describe_topic(
         print_note(f"replicas and sizes are left out: {error.message}")
         topic_replicas = []
     replicas_by_partition = group_by_partition(topic_replicas)
-    is_exact = has_exact_record_counts(topic_replicas)
+    are_record_counts_exact = has_exact_record_counts(topic_replicas)
     under_replicated_count = 0
     for row in rows:
         replicas = replicas_by_partition.get((topic, row["partition"]), ())
@@ -125,25 +125,25 @@ async def describe_topic(
         under_replicated_count += len(in_sync_nodes) < len(row["replicas"])
         row["in_sync"] = in_sync_nodes if topic_replicas else None
         row["size_bytes"] = total_size_bytes(replicas)
-        row["records"] = row["records_at_most"] if is_exact else None
+        row["records"] = row["records_at_most"] if are_record_counts_exact else None
     record_counts = [row["records_at_most"] for row in rows]
     record_count = None if None in record_counts else sum(record_counts)
     size_bytes = total_size_bytes(topic_replicas)
     replica_rows = [_replica_row(replica) for replica in topic_replicas]
-    settings = _setting_rows(description)
-    count_column = "records" if is_exact else "records_at_most"
+    setting_rows = _setting_rows(description)
+    count_column = "records" if are_record_counts_exact else "records_at_most"
     columns = [
         count_column if name == "records_at_most" else name for name in rows[0] if name != "records"
     ]
-    policy = next(
+    cleanup_policy = next(
         (setting.value for setting in description.config if setting.key == CLEANUP_POLICY), "delete"
     )
-    may_be_held = not topic_replicas or any(
+    may_have_open_transactions = not topic_replicas or any(
         replica.transactions and replica.transactions.open_count for replica in topic_replicas
     )
     blocking_transactions = (
         await find_blocking_transactions(admin, lambda name, _: name == topic)
-        if may_be_held
+        if may_have_open_transactions
         else []
     )
     sections = [
@@ -160,14 +160,16 @@ async def describe_topic(
             + (
                 ""
                 if record_count is None
-                else f"{format_record_count(record_count, not is_exact)}, "
+                else f"{format_record_count(record_count, not are_record_counts_exact)}, "
             )
             + f"{format_size(size_bytes or 0)} on disk, all replicas together,"
             f" {format_count(under_replicated_count, 'partition')} under-replicated"
         )
     sections.append(_DENSE_OFFSETS_TEXT if description.dense_offsets else _NO_DENSE_OFFSETS_TEXT)
-    if description.dense_offsets and topic_replicas and not is_exact:
-        sections[-1] += _OFFSET_HOLES_TEXT if "compact" in policy else _REWRITTEN_RECORDS_TEXT
+    if description.dense_offsets and topic_replicas and not are_record_counts_exact:
+        sections[-1] += (
+            _OFFSET_HOLES_TEXT if "compact" in cleanup_policy else _REWRITTEN_RECORDS_TEXT
+        )
     queues = (
         await result_or_none(admin.list_queues()) if is_postponed_by_queue(topic_replicas) else None
     )
@@ -175,9 +177,9 @@ async def describe_topic(
         topic_replicas, queues_holding_retention(topic, queues or ())
     )
     sections += _tiered_storage_section(topic_replicas)
-    sections.append(format_table(settings, ["setting", "value", "from"]))
-    if policy == "compact":
-        sections.append(NO_RETENTION_NOTE)
+    sections.append(format_table(setting_rows, ["setting", "value", "from"]))
+    if cleanup_policy == "compact":
+        sections.append(RETENTION_IGNORED_NOTE)
     print_result(
         "\n\n".join(sections),
         {
@@ -185,7 +187,7 @@ async def describe_topic(
             "id": description.topic_id,
             "size_bytes": size_bytes,
             "dense_offsets": description.dense_offsets,
-            "records": record_count if is_exact else None,
+            "records": record_count if are_record_counts_exact else None,
             "records_at_most": record_count,
             "under_replicated_partitions": under_replicated_count if topic_replicas else None,
             "partitions": rows,
@@ -206,7 +208,7 @@ async def describe_topic(
                 for replica in topic_replicas
                 if replica.tier
             ],
-            "settings": settings,
+            "settings": setting_rows,
             **blocking_transactions_json(blocking_transactions),
         },
         output,
@@ -227,7 +229,7 @@ def _replica_row(replica: ReplicaDescription) -> dict[str, Any]:
 
 
 def _cleaner_progress_section(
-    replicas: list[ReplicaDescription], holding_queues: list[str]
+    replicas: list[ReplicaDescription], queues_delaying_retention: list[str]
 ) -> list[str]:
     """Return a table of each replica's progress in compaction and other cleaning, with remarks below.
 
@@ -254,7 +256,7 @@ def _cleaner_progress_section(
     lines = [
         f"partition {replica.partition}, node {replica.node_id}: {' '.join(remarks)}"
         for replica, cleaning_progress in cleaned_replicas
-        if (remarks := cleaning_remarks(cleaning_progress, holding_queues))
+        if (remarks := cleaning_remarks(cleaning_progress, queues_delaying_retention))
     ]
     return ["\n".join([format_table(rows), *lines])] if rows else []
 

@@ -1,4 +1,7 @@
-"""The commands `streamlog topic erase` and `streamlog topic check-erasure`."""
+"""The commands `streamlog topic erase` and `streamlog topic check-erasure`.
+
+An erasure permanently removes all records with certain keys from every replica of a topic.
+"""
 
 from __future__ import annotations
 
@@ -119,29 +122,37 @@ async def erase(
     from streamlog.client import ClientError
     from streamlog.client.operate.erasure_receipt import ErasureReceipt
 
-    keys = read_keys(key or (), keys_from, key_encoding)
-    if (problem := why_reference_is_invalid(reference, list(keys))) is not None:
+    origins_by_key = read_keys(key or (), keys_from, key_encoding)
+    if (problem := why_reference_is_invalid(reference, list(origins_by_key))) is not None:
         raise CommandFailed(problem, EXIT_USAGE)
     await _check_erasable(admin, topic)
-    guesses = (
-        {given_key: guess_intended_keys(given_key) for given_key in keys}
+    intended_key_guesses = (
+        {given_key: guess_intended_keys(given_key) for given_key in origins_by_key}
         if key_encoding is KeyEncoding.TEXT
         else {}
     )
-    sought_keys = set(keys).union(*guesses.values(), map(json_quoted, keys))
-    counts_by_key, last_keys = (
+    sought_keys = set(origins_by_key).union(
+        *intended_key_guesses.values(), map(json_quoted, origins_by_key)
+    )
+    counts_by_key, last_keys_by_partition = (
         await _count_records_by_key(target, topic, sought_keys) if count else (None, {})
     )
     record_count = (
-        None if counts_by_key is None else sum(counts_by_key[given_key] for given_key in keys)
+        None
+        if counts_by_key is None
+        else sum(counts_by_key[given_key] for given_key in origins_by_key)
     )
     unmatched_origins = (
         None
         if counts_by_key is None
-        else [keys[given_key] for given_key in keys if not counts_by_key[given_key]]
+        else [
+            origins_by_key[given_key]
+            for given_key in origins_by_key
+            if not counts_by_key[given_key]
+        ]
     )
-    _note_suspicious_keys(keys, guesses, counts_by_key)
-    description = f"all records of {format_count(len(keys), 'key')} from {topic}"
+    _note_suspicious_keys(origins_by_key, intended_key_guesses, counts_by_key)
+    description = f"all records of {format_count(len(origins_by_key), 'key')} from {topic}"
     if record_count is not None:
         description += f" ({format_count(record_count, 'record')} found)"
     if unmatched_origins:
@@ -152,7 +163,11 @@ async def erase(
     last_record_partitions = (
         None
         if counts_by_key is None
-        else sorted(partition for partition, last_key in last_keys.items() if last_key in keys)
+        else sorted(
+            partition
+            for partition, last_key in last_keys_by_partition.items()
+            if last_key in origins_by_key
+        )
     )
     if (
         not is_refused
@@ -161,10 +176,10 @@ async def erase(
     ):
         print_note(last_record_warning(topic, last_record_partitions))
     if dry_run:
-        content = {
+        json_result = {
             "topic": topic,
             "dry_run": True,
-            "key_count": len(keys),
+            "key_count": len(origins_by_key),
             "records_found": record_count,
             "unmatched_key_count": None if unmatched_origins is None else len(unmatched_origins),
             "unmatched_keys": None
@@ -172,7 +187,9 @@ async def erase(
             else list(map(str, unmatched_origins)),
         }
         print_result(
-            "would erase nothing" if is_refused else f"would erase {description}", content, output
+            "would erase nothing" if is_refused else f"would erase {description}",
+            json_result,
+            output,
         )
     if is_refused:
         raise CommandFailed(
@@ -183,7 +200,7 @@ async def erase(
         return
     await confirm(f"permanently erase {description} at {target.bootstrap}?", yes=yes)
     try:
-        receipt = await admin.erase_keys(topic, keys, reference=reference)
+        receipt = await admin.erase_keys(topic, origins_by_key, reference=reference)
     except asyncio.CancelledError:
         print_note(f"interrupted; {_RETRY_ADVICE}")
         raise
@@ -248,12 +265,12 @@ async def _count_records_by_key(
     from streamlog.client import ClientError, PermissionDenied
 
     counts_by_key: Counter[bytes] = Counter()
-    last_keys: dict[int, bytes | None] = {}
+    last_keys_by_partition: dict[int, bytes | None] = {}
     try:
         async with new_command_client(target) as client, ProgressDisplay() as progress:
             async for record in client.read(topic):
                 progress.records += 1
-                last_keys[record.partition] = record.key
+                last_keys_by_partition[record.partition] = record.key
                 if record.key in keys:
                     counts_by_key[record.key] += 1
     except PermissionDenied as error:
@@ -264,32 +281,40 @@ async def _count_records_by_key(
             "nothing was erased, because the topic could not be read; --no-count skips that step"
         )
         raise
-    return counts_by_key, last_keys
+    return counts_by_key, last_keys_by_partition
 
 
 def _note_suspicious_keys(
-    keys: Mapping[bytes, KeyOrigin],
-    guesses: Mapping[bytes, set[bytes]],
+    origins_by_key: Mapping[bytes, KeyOrigin],
+    intended_key_guesses: Mapping[bytes, set[bytes]],
     counts_by_key: Counter[bytes] | None,
 ) -> None:
     """Print notes on keys that seem to have stray characters from a spreadsheet, or to lack quotes."""
-    extras_text = "quotes, surrounding spaces, invisible characters or further columns"
+    stray_characters_text = "quotes, surrounding spaces, invisible characters or further columns"
     if counts_by_key is None:
         print_note(NOT_COUNTED_TEXT)
-        if doubtful_origins := [keys[key] for key, guessed_keys in guesses.items() if guessed_keys]:
+        if doubtful_origins := [
+            origins_by_key[key]
+            for key, guessed_keys in intended_key_guesses.items()
+            if guessed_keys
+        ]:
             print_note(
-                f"{extras_text} are taken as part of the key in {key_origins_text(doubtful_origins)}"
+                f"{stray_characters_text} are taken as part of the key in {key_origins_text(doubtful_origins)}"
             )
         return
-    unmatched_keys = [key for key in guesses if not counts_by_key[key]]
+    unmatched_keys = [key for key in intended_key_guesses if not counts_by_key[key]]
     if doubtful_origins := [
-        keys[key] for key in unmatched_keys if any(map(counts_by_key.get, guesses[key]))
+        origins_by_key[key]
+        for key in unmatched_keys
+        if any(map(counts_by_key.get, intended_key_guesses[key]))
     ]:
         print_note(
-            f"{key_origins_text(doubtful_origins)} would match records without {extras_text}; correct them, and give"
+            f"{key_origins_text(doubtful_origins)} would match records without {stray_characters_text}; correct them, and give"
             " each key its own line or its own --key"
         )
-    if doubtful_origins := [keys[key] for key in unmatched_keys if counts_by_key[json_quoted(key)]]:
+    if doubtful_origins := [
+        origins_by_key[key] for key in unmatched_keys if counts_by_key[json_quoted(key)]
+    ]:
         print_note(
             f"{key_origins_text(doubtful_origins)} would match records with double quotes around the key, as"
             " JSON has them; add the quotes"
@@ -322,10 +347,10 @@ async def _wait_and_print_report(
                 report = await admin.check_erasure(topic, receipt)
     finally:  # After Ctrl-C, or if the cluster stops answering, the last report is still true.
         origin_texts = None if unmatched_origins is None else list(map(str, unmatched_origins))
-        content = {**asdict(report), "unmatched_keys": origin_texts}
+        json_result = {**asdict(report), "unmatched_keys": origin_texts}
         print_result(
             format_erasure_report(report, key_origins_text(unmatched_origins or ())),
-            content,
+            json_result,
             output,
         )
     if not report.complete:

@@ -33,7 +33,7 @@ _DOCUMENT_SIGNATURE: Final = re.compile(
 )
 """The first bytes of ZIP (.xlsx, .ods, .docx), older Office, gzip, PDF, XML and HTML files."""
 _CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f]")
-_FIRST_CELL: Final = re.compile(r'\s*"((?:[^"]|"")*)"|([^,;\t|]*)')
+_FIRST_CSV_CELL_PATTERN: Final = re.compile(r'\s*"((?:[^"]|"")*)"|([^,;\t|]*)')
 
 
 class KeyEncoding(StrEnum):
@@ -60,20 +60,24 @@ class KeyOrigin(NamedTuple):
 def key_origins_text(origins: Iterable[KeyOrigin]) -> str:
     """Say where the user gave these keys, as in "--key option 2, and lines 1-8, 11 of --keys-from"."""
     parts = []
-    for in_file, group in groupby(sorted(origins), lambda origin: origin.in_file):
-        runs: list[tuple[int, int]] = []
-        for _, number in group:
-            run_start = runs.pop()[0] if runs and runs[-1][1] == number - 1 else number
-            runs.append((run_start, number))
+    for in_file, origin_group in groupby(sorted(origins), lambda origin: origin.in_file):
+        consecutive_ranges: list[tuple[int, int]] = []
+        for _, number in origin_group:
+            range_start = (
+                consecutive_ranges.pop()[0]
+                if consecutive_ranges and consecutive_ranges[-1][1] == number - 1
+                else number
+            )
+            consecutive_ranges.append((range_start, number))
         numbers_text = ", ".join(
             str(first_number) if first_number == last_number else f"{first_number}-{last_number}"
-            for first_number, last_number in runs
+            for first_number, last_number in consecutive_ranges
         )
-        plural = "" if numbers_text.isdigit() else "s"
+        plural_suffix = "" if numbers_text.isdigit() else "s"
         parts.append(
-            f"line{plural} {numbers_text} of --keys-from"
+            f"line{plural_suffix} {numbers_text} of --keys-from"
             if in_file
-            else f"--key option{plural} {numbers_text}"
+            else f"--key option{plural_suffix} {numbers_text}"
         )
     return ", and ".join(parts)
 
@@ -88,10 +92,16 @@ def guess_intended_keys(key: bytes) -> set[bytes]:
         for character in key.decode(errors="surrogateescape")
         if unicodedata.category(character) != "Cf"
     )
-    cell_match = _FIRST_CELL.match(text)
+    cell_match = _FIRST_CSV_CELL_PATTERN.match(text)
     assert cell_match is not None
-    forms = text, cell_match[2] if cell_match[1] is None else cell_match[1].replace('""', '"')
-    return {_strip_quotes(form).encode(errors="surrogateescape") for form in forms} - {key, b""}
+    candidate_texts = (
+        text,
+        cell_match[2] if cell_match[1] is None else cell_match[1].replace('""', '"'),
+    )
+    return {
+        _strip_quotes(candidate_text).encode(errors="surrogateescape")
+        for candidate_text in candidate_texts
+    } - {key, b""}
 
 
 def json_quoted(key: bytes) -> bytes:
@@ -100,27 +110,27 @@ def json_quoted(key: bytes) -> bytes:
 
 
 def read_keys(
-    options: Sequence[str], path: str | None, encoding: KeyEncoding
+    key_option_values: Sequence[str], path: str | None, encoding: KeyEncoding
 ) -> dict[bytes, KeyOrigin]:
     """Read the keys to erase from `--key` and `--keys-from`. Raises CommandFailed.
 
     The result maps each distinct key to the option or line where it first appears.
     """
-    keys: dict[bytes, KeyOrigin] = {}
-    for number, text in enumerate(options, start=1):
+    origins_by_key: dict[bytes, KeyOrigin] = {}
+    for number, text in enumerate(key_option_values, start=1):
         origin = KeyOrigin(in_file=False, number=number)
-        keys.setdefault(_decode_key(text, encoding, origin), origin)
+        origins_by_key.setdefault(_decode_key(text, encoding, origin), origin)
     for number, text in enumerate(() if path is None else _read_key_lines(path), start=1):
         if text.strip():
             origin = KeyOrigin(in_file=True, number=number)
-            keys.setdefault(_decode_key(text, encoding, origin), origin)
-    if not keys:
+            origins_by_key.setdefault(_decode_key(text, encoding, origin), origin)
+    if not origins_by_key:
         raise CommandFailed(
             "no key was given; use --key, or --keys-from with one key per line", EXIT_USAGE
         )
-    if (problem := why_keys_are_invalid(list(keys))) is not None:
+    if (problem := why_keys_are_invalid(list(origins_by_key))) is not None:
         raise CommandFailed(f"{problem}; {_SPLIT_ADVICE}", EXIT_USAGE)
-    return keys
+    return origins_by_key
 
 
 def _read_key_lines(path: str) -> list[str]:

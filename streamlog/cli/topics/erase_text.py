@@ -1,4 +1,4 @@
-"""Formats the report of an erasure for an auditor, who need not know how streamlog works."""
+"""Formats the report on the erasure of record keys for an auditor, who need not know streamlog."""
 
 from __future__ import annotations
 
@@ -108,11 +108,12 @@ def format_check_erasure_command(topic: str, receipt: str) -> str:
 
 
 def last_record_warning(topic: str, partitions: Sequence[int] | None) -> str:
-    """Return a warning that the erasure removes the last record of these partitions.
+    """Return a warning that erasing the keys removes the last record of these partitions.
 
-    `partitions` is None if they are not known. Faust and Quix Streams then wait for another record, so
-    the warning includes a command that produces one. Its key is JSON because Faust decodes each key as
-    JSON, and it has the header `__column_family__` because Quix Streams requires that.
+    `partitions` is None if they are not known. Without that last record, Faust and Quix Streams wait
+    until another one is produced, so the warning includes a command that produces one. The new record's
+    key is JSON because Faust decodes each key as JSON, and it has the header `__column_family__`
+    because Quix Streams requires that.
     """
     if partitions is None:
         effect_text = "may remove the last record of a partition"

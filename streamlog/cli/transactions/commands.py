@@ -114,34 +114,34 @@ async def abort_transaction(
     is aborted, and you must check the application's data.
     """
     with with_error_advice(UNKNOWN_TRANSACTIONAL_ID=_UNKNOWN_ID_ADVICE):
-        result = await admin.abort_transaction(
+        abort_result = await admin.abort_transaction(
             transactional_id, lost_only=lost_only, validate_only=True
         )
-        if (steps := _describe_abort_actions(result, done=False)) and not dry_run:
-            await confirm(f"{' and '.join(steps)} at {target.bootstrap}?", yes=yes)
-            result = await admin.abort_transaction(
+        if (action_phrases := _describe_abort_actions(abort_result, done=False)) and not dry_run:
+            await confirm(f"{' and '.join(action_phrases)} at {target.bootstrap}?", yes=yes)
+            abort_result = await admin.abort_transaction(
                 transactional_id,
-                serial=result.before.transaction.serial if result.aborted else None,
-                lost_only=not result.aborted,
+                serial=abort_result.before.transaction.serial if abort_result.aborted else None,
+                lost_only=not abort_result.aborted,
             )
-            steps = _describe_abort_actions(result, done=True)
-    _note_unchecked_partitions(result.before)
-    lost_members = [member for member in result.before.members if member.lost]
+            action_phrases = _describe_abort_actions(abort_result, done=True)
+    _note_unchecked_partitions(abort_result.before)
+    lost_members = [member for member in abort_result.before.members if member.lost]
     if any(not member.commits for member in lost_members):
         print_note(
             "a lost transaction may have been committed elsewhere, so check the application's data"
         )
-    text = f"{'would ' if dry_run else ''}{' and '.join(steps)}"
-    if not steps:
-        kind = "lost transaction" if lost_only else "transaction to abort"
-        text = f"{transactional_id} has no {kind}; its state is {result.before.transaction.state}"
-    content = {
+    text = f"{'would ' if dry_run else ''}{' and '.join(action_phrases)}"
+    if not action_phrases:
+        transaction_label = "lost transaction" if lost_only else "transaction to abort"
+        text = f"{transactional_id} has no {transaction_label}; its state is {abort_result.before.transaction.state}"
+    json_result = {
         "transactional_id": transactional_id,
-        "aborted": result.aborted,
+        "aborted": abort_result.aborted,
         "lost": list(map(asdict, lost_members)),
         "dry_run": dry_run,
     }
-    print_result(text, content, output)
+    print_result(text, json_result, output)
 
 
 def _describe_abort_actions(result: TransactionAbort, *, done: bool) -> list[str]:
@@ -150,7 +150,7 @@ def _describe_abort_actions(result: TransactionAbort, *, done: bool) -> list[str
     They are in the past tense if `done` is set.
     """
     description = result.before
-    steps = []
+    action_phrases = []
     transactional_id = description.transaction.transactional_id
     abort_verb = "aborted" if done else "abort"
     if result.aborted:
@@ -159,17 +159,17 @@ def _describe_abort_actions(result: TransactionAbort, *, done: bool) -> list[str
             running_transaction.partition_count, running_transaction.group_count
         )
         age = format_duration(running_transaction.open_ms)
-        steps.append(
+        action_phrases.append(
             f"{abort_verb} the transaction of {transactional_id} (open for {age}{f' in {participants_text}' if participants_text else ''})"
         )
-    for commits, verb in ((False, abort_verb), (True, "committed" if done else "commit")):
+    for is_commit, verb in ((False, abort_verb), (True, "committed" if done else "commit")):
         if lost_members := [
-            member for member in description.members if member.lost and member.commits == commits
+            member for member in description.members if member.lost and member.commits == is_commit
         ]:
-            steps.append(
+            action_phrases.append(
                 f"{verb} the lost transaction of {transactional_id} in {_participants_text(lost_members)}"
             )
-    return steps
+    return action_phrases
 
 
 def _participants_text(members: Sequence[TransactionMember]) -> str:
@@ -180,15 +180,15 @@ def _participants_text(members: Sequence[TransactionMember]) -> str:
     return _participant_counts_text(partition_count, group_count)
 
 
-def _participant_counts_text(partitions: int, groups: int) -> str:
-    counts = ((partitions, "partition"), (groups, "consumer group"))
+def _participant_counts_text(partition_count: int, group_count: int) -> str:
+    counts = ((partition_count, "partition"), (group_count, "consumer group"))
     return " and ".join(format_count(count, noun) for count, noun in counts if count)
 
 
 def _note_unchecked_partitions(description: TransactionDescription) -> None:
-    if count := description.unchecked_partition_count:
+    if unchecked_partition_count := description.unchecked_partition_count:
         print_note(
-            f"{format_count(count, 'partition')} could not be searched for lost transactions, for lack of"
+            f"{format_count(unchecked_partition_count, 'partition')} could not be searched for lost transactions, for lack of"
             " a leader; 'streamlog doctor' says why"
         )
 

@@ -22,7 +22,10 @@ if TYPE_CHECKING:
 
 LOOKUP_TIMEOUT_S: Final = 1.0
 TRANSACTIONS_DESCRIBED_MAX: Final = 16
-"""The most transactions that one lookup describes. Each description searches the whole cluster."""
+"""The most open transactions that a `describe` command examines to see whether they block readers.
+
+The number is limited because describing one transaction searches the whole cluster.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,18 +82,22 @@ async def find_blocking_transactions(
 
     async def add_if_blocking(listed: TransactionListing) -> None:
         with suppress(ClientError):
-            members = await _fetch_open_participants(admin, listed)
+            participants = await _fetch_open_participants(admin, listed)
             partitions = [
                 f"{member.topic}/{member.partition}"
-                for member in members
+                for member in participants
                 if member.first_offset is not None and is_relevant(member.topic, member.partition)
             ]
-            has_staged = any(member.group == group for member in members)
-            if partitions or has_staged:
+            has_staged_offsets = any(member.group == group for member in participants)
+            if partitions or has_staged_offsets:
                 transactional_id = listed.transactional_id
                 blocking_transactions.append(
                     BlockingTransaction(
-                        transactional_id, listed.state, listed.open_ms, partitions, has_staged
+                        transactional_id,
+                        listed.state,
+                        listed.open_ms,
+                        partitions,
+                        has_staged_offsets,
                     )
                 )
 

@@ -17,12 +17,15 @@ from streamlog.client.scan import BatchSlice
 from streamlog.model.record_set import new_decompressor
 
 SMALL_BATCH_RECORDS: Final = 32
-"""A batch with fewer records is converted through Python objects, which then cost less than arrays."""
+"""The record count below which a stored batch is converted to Arrow one record at a time.
+
+For so few records, creating Python objects is cheaper than building an array for each column.
+"""
 
 _TIMESTAMP: Final = pa.timestamp("ms", "UTC")
-_HEADER: Final = pa.struct({"name": pa.string(), "value": pa.binary()})
-_HEADERS: Final = pa.list_(_HEADER)
-_NO_HEADERS: Final = pa.nulls(0, _HEADER)
+_HEADER_STRUCT_TYPE: Final = pa.struct({"name": pa.string(), "value": pa.binary()})
+_HEADER_LIST_TYPE: Final = pa.list_(_HEADER_STRUCT_TYPE)
+_NO_HEADERS: Final = pa.nulls(0, _HEADER_STRUCT_TYPE)
 _OFFSETS_ONLY_TYPE: Final = pa.list_(pa.null())
 RECORD_SCHEMA: Final = pa.schema(
     {
@@ -32,11 +35,11 @@ RECORD_SCHEMA: Final = pa.schema(
         "timestamp": _TIMESTAMP,
         "key": pa.binary(),
         "value": pa.binary(),
-        "headers": _HEADERS,
+        "headers": _HEADER_LIST_TYPE,
     }
 )
 """The Arrow columns of undecoded records, in the order of the fields of `ConsumerRecord`."""
-_RECORD: Final = pa.struct(RECORD_SCHEMA)
+_RECORD_STRUCT_TYPE: Final = pa.struct(RECORD_SCHEMA)
 
 
 def to_record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
@@ -45,13 +48,15 @@ def to_record_batch(slices: Sequence[BatchSlice]) -> pa.RecordBatch:
     The records keep their order.
     """
     decompressor = new_decompressor()
-    parts = [
+    struct_arrays = [
         (_convert_column_by_column if is_large else _convert_record_by_record)(
-            list(run), decompressor
+            list(consecutive_slices), decompressor
         )
-        for is_large, run in groupby(slices, _is_whole_large_batch)
+        for is_large, consecutive_slices in groupby(slices, _is_whole_large_batch)
     ]
-    return pa.RecordBatch.from_struct_array(pa.concat_arrays(parts) if parts[1:] else parts[0])
+    return pa.RecordBatch.from_struct_array(
+        pa.concat_arrays(struct_arrays) if struct_arrays[1:] else struct_arrays[0]
+    )
 
 
 def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
@@ -60,8 +65,8 @@ def table_of(batches: Sequence[pa.RecordBatch]) -> pa.Table:
 
 
 def _is_whole_large_batch(batch_slice: BatchSlice) -> bool:
-    _, batch, start, end = batch_slice
-    is_whole = start <= batch.base_offset < end - batch.last_offset_delta
+    _, batch, start_offset, end_offset = batch_slice
+    is_whole = start_offset <= batch.base_offset < end_offset - batch.last_offset_delta
     return is_whole and batch.record_count >= SMALL_BATCH_RECORDS
 
 
@@ -70,17 +75,17 @@ def _convert_record_by_record(
 ) -> pa.StructArray:
     records = [
         record
-        for topic, batch, start, end in slices
-        for record in decode_records(batch, topic, start, decompressor)
-        if record.offset < end
+        for topic, batch, start_offset, end_offset in slices
+        for record in decode_records(batch, topic, start_offset, decompressor)
+        if record.offset < end_offset
     ]
-    return pa.array(records, _RECORD)
+    return pa.array(records, _RECORD_STRUCT_TYPE)
 
 
 def _convert_column_by_column(
     slices: list[BatchSlice], decompressor: zstandard.ZstdDecompressor
 ) -> pa.StructArray:
-    values = _BinaryArrayBuilder(
+    values_builder = _BinaryArrayBuilder(
         sum(batch_slice.batch.uncompressed_bytes for batch_slice in slices)
     )
     topics_and_counts = []
@@ -96,23 +101,23 @@ def _convert_column_by_column(
         offsets.append(columns.offsets)
         timestamps.append(columns.timestamps_ms)
         keys.append(_binary_array(pa.binary(), columns.keys))
-        values.append(columns.values)
+        values_builder.append(columns.values)
         headers.append(_headers_array(columns))
-    length = sum(count for _, count in topics_and_counts)
+    record_count = sum(count for _, count in topics_and_counts)
     topic_arrays = [
-        pa.repeat(pa.scalar(topic, pa.string()), sum(count for _, count in run))
-        for topic, run in groupby(topics_and_counts, itemgetter(0))
+        pa.repeat(pa.scalar(topic, pa.string()), sum(count for _, count in same_topic_counts))
+        for topic, same_topic_counts in groupby(topics_and_counts, itemgetter(0))
     ]
-    fields = [
+    column_arrays = [
         pa.concat_arrays(topic_arrays),
-        _array_from_buffers(pa.int32(), length, None, b"".join(partitions)),
-        _array_from_buffers(pa.int64(), length, None, b"".join(offsets)),
-        _array_from_buffers(_TIMESTAMP, length, None, b"".join(timestamps)),
+        _array_from_buffers(pa.int32(), record_count, None, b"".join(partitions)),
+        _array_from_buffers(pa.int64(), record_count, None, b"".join(offsets)),
+        _array_from_buffers(_TIMESTAMP, record_count, None, b"".join(timestamps)),
         pa.concat_arrays(keys),
-        values.finish(),
+        values_builder.finish(),
         pa.concat_arrays(headers),
     ]
-    return _array_from_buffers(_RECORD, length, None, children=fields)
+    return _array_from_buffers(_RECORD_STRUCT_TYPE, record_count, None, children=column_arrays)
 
 
 class _BinaryArrayBuilder:
@@ -127,7 +132,10 @@ class _BinaryArrayBuilder:
         self._data = pa.allocate_buffer(bytes_max, resizable=True)
         self._size_bytes = 0
         self._column_layouts: list[pa.ListArray] = []
-        """The validity and offsets of each appended column, stored as a list of nulls without data."""
+        """The validity bitmap and value offsets of each appended column, without the values' bytes.
+
+        Each is stored as an Arrow list array whose elements are all null, so that Arrow can join them.
+        """
 
     def append(self, column: BinaryColumn) -> None:
         start = self._size_bytes
@@ -141,9 +149,11 @@ class _BinaryArrayBuilder:
         )
 
     def finish(self) -> pa.BinaryArray:
-        shape = pa.concat_arrays(self._column_layouts)
+        combined_layout = pa.concat_arrays(self._column_layouts)
         self._data.resize(self._size_bytes, shrink_to_fit=self._size_bytes < self._data.size // 2)
-        return pa.Array.from_buffers(pa.binary(), len(shape), [*shape.buffers()[:2], self._data])
+        return pa.Array.from_buffers(
+            pa.binary(), len(combined_layout), [*combined_layout.buffers()[:2], self._data]
+        )
 
 
 def _headers_array(columns: Columns) -> pa.ListArray:
@@ -154,15 +164,17 @@ def _headers_array(columns: Columns) -> pa.ListArray:
             _binary_array(pa.binary(), columns.header_values),
         )
         header_structs = _array_from_buffers(
-            _HEADER, columns.header_names.length, None, children=fields
+            _HEADER_STRUCT_TYPE, columns.header_names.length, None, children=fields
         )
     return _array_from_buffers(
-        _HEADERS, columns.length, None, columns.header_offsets, children=[header_structs]
+        _HEADER_LIST_TYPE, columns.length, None, columns.header_offsets, children=[header_structs]
     )
 
 
-def _binary_array(kind: pa.DataType, column: BinaryColumn) -> pa.Array:
-    return _array_from_buffers(kind, column.length, column.validity, column.offsets, column.data)
+def _binary_array(arrow_type: pa.DataType, column: BinaryColumn) -> pa.Array:
+    return _array_from_buffers(
+        arrow_type, column.length, column.validity, column.offsets, column.data
+    )
 
 
 def _array_from_buffers(

@@ -21,7 +21,7 @@ from streamlog.schemas.json_text import to_json_scalar
 ValueConverter = Callable[[Any], object]
 """A function that converts a non-null value for an Arrow type, or raises InvalidPayload."""
 
-_NANOS_YEARS: Final = range(1678, 2262)
+_NANOSECOND_TIMESTAMP_YEARS: Final = range(1678, 2262)
 
 
 def converter_for(kind: pa.DataType, *, is_plain_json: bool = False) -> ValueConverter:
@@ -55,23 +55,25 @@ def converter_for(kind: pa.DataType, *, is_plain_json: bool = False) -> ValueCon
 
 
 def _struct_converter(
-    kind: pa.DataType, fields: list[tuple[str, ValueConverter]]
+    arrow_type: pa.DataType, field_converters: list[tuple[str, ValueConverter]]
 ) -> ValueConverter:
     def fit(value: Any) -> object:
         if type(value) is not dict:
-            raise _type_mismatch_error(value, kind)
-        return tuple([_convert_nested(name, convert, value.get(name)) for name, convert in fields])
+            raise _type_mismatch_error(value, arrow_type)
+        return tuple(
+            [_convert_nested(name, convert, value.get(name)) for name, convert in field_converters]
+        )
 
     return fit
 
 
 def _map_converter(
-    kind: pa.DataType, convert_key: ValueConverter, convert_value: ValueConverter
+    arrow_type: pa.DataType, convert_key: ValueConverter, convert_value: ValueConverter
 ) -> ValueConverter:
     def fit(value: Any) -> object:
         map_entries = list(value.items()) if type(value) is dict else value
         if type(map_entries) is not list or (map_entries and type(map_entries[0]) is not tuple):
-            raise _type_mismatch_error(value, kind)
+            raise _type_mismatch_error(value, arrow_type)
         return [
             (convert_key(key), _convert_nested(str(key), convert_value, entry_value))
             for key, entry_value in map_entries
@@ -80,10 +82,10 @@ def _map_converter(
     return fit
 
 
-def _list_converter(kind: pa.DataType, convert_element: ValueConverter) -> ValueConverter:
+def _list_converter(arrow_type: pa.DataType, convert_element: ValueConverter) -> ValueConverter:
     def fit(value: Any) -> object:
         if type(value) is not list:
-            raise _type_mismatch_error(value, kind)
+            raise _type_mismatch_error(value, arrow_type)
         return [
             _convert_nested(index, convert_element, element) for index, element in enumerate(value)
         ]
@@ -91,59 +93,65 @@ def _list_converter(kind: pa.DataType, convert_element: ValueConverter) -> Value
     return fit
 
 
-def _convert_nested(step: str | int, convert: ValueConverter, value: Any) -> object:
+def _convert_nested(path_element: str | int, convert: ValueConverter, value: Any) -> object:
     """Convert a struct's field, a map's value or a list's item with `convert`.
 
-    If that raises InvalidPayload, add `step` (the name or the index) to the error's field path.
+    If that raises InvalidPayload, add `path_element` (the name or the index) to the error's field path.
     """
     try:
         return None if value is None else convert(value)
     except InvalidPayload as error:
-        error.path.insert(0, step)
+        error.path.insert(0, path_element)
         raise
 
 
-def _type_mismatch_error(value: object, kind: pa.DataType) -> InvalidPayload:
-    name = str(kind).partition("<")[0]
-    return InvalidPayload(f"is {short_repr(value)}, which a column of the type {name} cannot hold")
+def _type_mismatch_error(value: object, arrow_type: pa.DataType) -> InvalidPayload:
+    type_name = str(arrow_type).partition("<")[0]
+    return InvalidPayload(
+        f"is {short_repr(value)}, which a column of the type {type_name} cannot hold"
+    )
 
 
-def _scalar_converter(kind: pa.DataType, to_text: Callable[[Any], str]) -> Callable[[Any], object]:
+def _scalar_converter(
+    arrow_type: pa.DataType, to_text: Callable[[Any], str]
+) -> Callable[[Any], object]:
     """Return a function that converts a Python value for a scalar Arrow type, or gives None if unfit."""
-    if pa.types.is_integer(kind):
-        minimum = -(1 << kind.bit_width - 1) if pa.types.is_signed_integer(kind) else 0
-        return _integer_converter(minimum, minimum + (1 << kind.bit_width))
-    if pa.types.is_floating(kind):
+    if pa.types.is_integer(arrow_type):
+        minimum = -(1 << arrow_type.bit_width - 1) if pa.types.is_signed_integer(arrow_type) else 0
+        return _integer_converter(minimum, minimum + (1 << arrow_type.bit_width))
+    if pa.types.is_floating(arrow_type):
         return lambda value: (
             float(value) if type(value) in (float, int, json_types.JsonNumberText) else None
         )
-    if pa.types.is_decimal(kind):
-        unit = Decimal(1).scaleb(-kind.scale)
-        exact_context = Context(kind.precision, traps=[Inexact, InvalidOperation])
+    if pa.types.is_decimal(arrow_type):
+        smallest_decimal_step = Decimal(1).scaleb(-arrow_type.scale)
+        exact_context = Context(arrow_type.precision, traps=[Inexact, InvalidOperation])
         return lambda value: (
-            exact_context.quantize(value, unit) if type(value) in (Decimal, int) else None
+            exact_context.quantize(value, smallest_decimal_step)
+            if type(value) in (Decimal, int)
+            else None
         )
-    if pa.types.is_timestamp(kind) and kind.unit == "ns":
+    if pa.types.is_timestamp(arrow_type) and arrow_type.unit == "ns":
         return _to_nanosecond_timestamp
-    if kind == pa.string():
+    if arrow_type == pa.string():
         return lambda value: _checked_utf8(value if type(value) is str else to_text(value))
-    if kind == pa.binary():
+    if arrow_type == pa.binary():
         return lambda value: (
             value
             if type(value) is bytes
             else (value if type(value) is str else to_text(value)).encode()
         )
-    for is_kind, python_type in (
+    for matches_arrow_type, python_type in (
         (pa.types.is_boolean, bool),
         (pa.types.is_timestamp, datetime),
         (pa.types.is_date, date),
         (pa.types.is_time, time),
     ):
-        if is_kind(kind):
+        if matches_arrow_type(arrow_type):
             return lambda value: (
                 value if type(value) is python_type else None
             )  # The loop ends here.
-    raise ValueError(f"values with a registered schema cannot be read as the type {kind}")
+    raise ValueError(f"values with a registered schema cannot be read as the type {arrow_type}")
 
 
 def _integer_converter(minimum: int, exclusive_maximum: int) -> Callable[[Any], object]:
@@ -156,7 +164,9 @@ def _integer_converter(minimum: int, exclusive_maximum: int) -> Callable[[Any], 
 
 
 def _to_nanosecond_timestamp(value: Any) -> object:
-    is_in_range = type(value) is int or (type(value) is datetime and value.year in _NANOS_YEARS)
+    is_in_range = type(value) is int or (
+        type(value) is datetime and value.year in _NANOSECOND_TIMESTAMP_YEARS
+    )
     return value if is_in_range else None
 
 

@@ -13,11 +13,13 @@ import pyarrow as pa
 from streamlog.client.arrow.widening import common_type, field_count, parquet_compatible_type
 
 FIELDS_MAX: Final = 1_000
-"""The most fields, including nested ones. Each field takes memory in every row, and objects that
-use ids as names would add fields without end.
+"""The most fields, including nested ones, in an Arrow type that is inferred from JSON values.
+
+Each field takes memory in every row, and objects that use ids as names would add fields without
+end.
 """
 DEPTH_MAX: Final = 16
-"""Values that are nested deeper than this stay JSON text."""
+"""The deepest nesting that is expanded into Arrow structs and lists. Deeper values stay JSON text."""
 
 
 class JsonNumberText(str):
@@ -104,8 +106,8 @@ def to_storable_schema(known: pa.StructType) -> pa.Schema:
     return pa.schema({field.name: parquet_compatible_type(field.type) for field in known})
 
 
-def _field_types(kind: pa.StructType) -> dict[str, pa.DataType]:
-    return {field.name: field.type for field in kind}
+def _field_types(struct_type: pa.StructType) -> dict[str, pa.DataType]:
+    return {field.name: field.type for field in struct_type}
 
 
 def _dict_without_duplicates(json_members: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -115,8 +117,8 @@ def _dict_without_duplicates(json_members: list[tuple[str, Any]]) -> dict[str, A
     return values_by_name
 
 
-def _reject_nan_or_infinity(name: str) -> NoReturn:
-    raise ValueError(f"JSON has no {name}")
+def _reject_nan_or_infinity(constant_name: str) -> NoReturn:
+    raise ValueError(f"JSON has no {constant_name}")
 
 
 _DECODER: Final = json.JSONDecoder(

@@ -1,8 +1,9 @@
-"""Decodes JSON values into typed columns.
+"""Decodes JSON record values into typed Arrow columns.
 
-Arrow's parser handles a whole batch at once. If it refuses, Python goes through the affected
-stretch value by value (`json_types`). Arrow's own type inference is not used, because it turns text
-into timestamps and large integers into floats, and fails when a field changes its type.
+Arrow's parser handles a whole batch at once. If it refuses the batch, smaller slices are tried, and
+Python goes through each refused slice value by value (`json_types`). Arrow's own type inference is
+not used, because it turns text into timestamps and large integers into floats, and fails when a
+field changes its type.
 """
 
 from __future__ import annotations
@@ -17,13 +18,13 @@ import pyarrow.json
 from streamlog.client.arrow import json_types
 
 SLICE_ROWS: Final = 256
-"""The size of the slices that are parsed separately after Arrow has refused a batch.
+"""The number of JSON values per slice, when a batch that Arrow refused is parsed again in slices.
 
 It limits how many rows one unusual value sends through the slow Python path.
 """
 
 ProblemsByRow = dict[int, str]
-"""The problem with each invalid value, by row."""
+"""Maps the index of each invalid record value in an Arrow batch to a text that says what is wrong."""
 
 
 class JsonValueDecoder:
@@ -133,9 +134,9 @@ def _split_into_slices(values: pa.BinaryArray) -> Iterator[tuple[int, pa.BinaryA
         yield first_row, values.slice(first_row, SLICE_ROWS)
 
 
-def _all_fit_type(values: pa.BinaryArray, kind: pa.StructType) -> bool:
+def _all_fit_type(values: pa.BinaryArray, struct_type: pa.StructType) -> bool:
     try:
-        _parse_into_table(values, pa.schema(kind), other_fields="error")
+        _parse_into_table(values, pa.schema(struct_type), other_fields="error")
     except pa.ArrowInvalid:
         return False
     return True
@@ -154,10 +155,12 @@ def _parse_into_table(
     texts = pc.ascii_trim(values.fill_null(b"{}").cast(pa.string()), " \t\r\n")
     if not pc.all(pc.and_(pc.starts_with(texts, "{"), pc.ends_with(texts, "}"))).as_py():
         raise pa.ArrowInvalid("a value is not an object")
-    lines = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), "\n")[0].as_buffer()
+    json_lines_buffer = pc.binary_join(pa.ListArray.from_arrays([0, len(texts)], texts), "\n")[
+        0
+    ].as_buffer()
     table = pyarrow.json.read_json(
-        pa.BufferReader(lines),
-        pyarrow.json.ReadOptions(use_threads=False, block_size=len(lines) + 1),
+        pa.BufferReader(json_lines_buffer),
+        pyarrow.json.ReadOptions(use_threads=False, block_size=len(json_lines_buffer) + 1),
         pyarrow.json.ParseOptions(explicit_schema=schema, unexpected_field_behavior=other_fields),
     )
     if len(table) != len(values):

@@ -1,4 +1,6 @@
-"""Fetches on the event loop, decodes in threads, and returns the results in fetch order.
+"""Fetches records on the event loop, converts them to Arrow in threads, and yields them in order.
+
+A *chunk* is a series of stored batches that one thread converts into one Arrow record batch.
 
 Invariant: at most one more chunk than there are threads is being decoded or waiting to be taken.
 """
@@ -28,8 +30,9 @@ from streamlog.client.schemas.cache import SchemaCache
 CHUNK_BYTES: Final = 4 * 1024 * 1024
 CHUNK_RECORDS: Final = 65_536
 CHUNK_BATCHES: Final = 1_024
-"""A chunk becomes one record batch. It is full when it reaches any of these three limits. Bytes are
-counted uncompressed.
+"""The most stored batches that are converted together into one Arrow record batch.
+
+Such a chunk is also full once it reaches CHUNK_RECORDS records or CHUNK_BYTES uncompressed bytes.
 """
 THREADS_MAX: Final = 256
 DEFAULT_THREADS_MAX: Final = 8
@@ -70,8 +73,8 @@ async def infer_schema(scan: OffsetRangeScan, keep_invalid: bool, threads: int |
             raise InvalidValue(batch, problems_by_row)
         return batch_type
 
-    async with aclosing(_map_in_threads(infer, scan, threads)) as types:
-        async for batch_type in types:
+    async with aclosing(_map_in_threads(infer, scan, threads)) as batch_types:
+        async for batch_type in batch_types:
             known_type = json_types.widen_struct(known_type, batch_type)
     return json_types.to_storable_schema(known_type)
 
@@ -97,12 +100,15 @@ async def infer_registered_schema(
         )
 
     async with aclosing(_map_in_threads(infer, scan, threads)) as batches:
-        async for batch, schema_ids, outcome in batches:
-            schema_types, batch_json_type, problems_by_row = outcome or await asyncio.to_thread(
-                registered_values.infer_type,
-                batch["value"],
-                await load_schemas(cache, schema_ids),
-                plain_json_type,
+        async for batch, schema_ids, plain_json_inference in batches:
+            schema_types, batch_json_type, problems_by_row = (
+                plain_json_inference
+                or await asyncio.to_thread(
+                    registered_values.infer_type,
+                    batch["value"],
+                    await load_schemas(cache, schema_ids),
+                    plain_json_type,
+                )
             )
             if problems_by_row and not keep_invalid:
                 raise InvalidValue(batch, problems_by_row)

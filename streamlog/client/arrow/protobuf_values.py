@@ -9,7 +9,7 @@ import pyarrow as pa
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import DecodeError, Message
 
-_SCALARS: Final = {
+_ARROW_TYPES_BY_CPP_TYPE: Final = {
     FieldDescriptor.CPPTYPE_BOOL: pa.bool_(),
     FieldDescriptor.CPPTYPE_INT32: pa.int32(),
     FieldDescriptor.CPPTYPE_INT64: pa.int64(),
@@ -59,38 +59,38 @@ def message_type_and_converter(descriptor: Any, may_expand: MayExpand) -> Conver
 
 
 def _struct_type_and_converter(
-    descriptor: Any, parents: tuple[str, ...], may_expand: MayExpand
+    descriptor: Any, enclosing_message_names: tuple[str, ...], may_expand: MayExpand
 ) -> Conversion:
-    types = {}
-    readers = []
+    types_by_field = {}
+    field_readers = []
     for field in descriptor.fields:
-        types[field.name], convert = _field_type_and_converter(
-            field, (*parents, descriptor.full_name), may_expand
+        types_by_field[field.name], convert = _field_type_and_converter(
+            field, (*enclosing_message_names, descriptor.full_name), may_expand
         )
-        readers.append((field.name, field.has_presence, convert))
+        field_readers.append((field.name, field.has_presence, convert))
 
     def row(message: Message) -> tuple[object, ...]:
         return tuple(
-            None if optional and not message.HasField(name) else convert(getattr(message, name))
-            for name, optional, convert in readers
+            None if has_presence and not message.HasField(name) else convert(getattr(message, name))
+            for name, has_presence, convert in field_readers
         )
 
-    return pa.struct(types), row
+    return pa.struct(types_by_field), row
 
 
 def _field_type_and_converter(
-    field: Any, parents: tuple[str, ...], may_expand: MayExpand
+    field: Any, enclosing_message_names: tuple[str, ...], may_expand: MayExpand
 ) -> Conversion:
     if field.message_type is not None and field.message_type.GetOptions().map_entry:
         entry_fields = field.message_type.fields
         (key_type, _), (value_type, convert) = (
-            _element_type_and_converter(entry_field, parents, may_expand)
+            _element_type_and_converter(entry_field, enclosing_message_names, may_expand)
             for entry_field in entry_fields
         )
         return pa.map_(key_type, value_type), lambda map_entries: [
             (entry_key, convert(map_entries[entry_key])) for entry_key in sorted(map_entries)
         ]
-    value_type, convert = _element_type_and_converter(field, parents, may_expand)
+    value_type, convert = _element_type_and_converter(field, enclosing_message_names, may_expand)
     # Protobuf 6 replaces `label` by `is_repeated`.
     if field.is_repeated if hasattr(field, "is_repeated") else field.label == field.LABEL_REPEATED:
         return pa.list_(value_type), lambda elements: list(map(convert, elements))
@@ -98,7 +98,7 @@ def _field_type_and_converter(
 
 
 def _element_type_and_converter(
-    field: Any, parents: tuple[str, ...], may_expand: MayExpand
+    field: Any, enclosing_message_names: tuple[str, ...], may_expand: MayExpand
 ) -> Conversion:
     if field.enum_type is not None:
         names_by_number = {
@@ -109,15 +109,15 @@ def _element_type_and_converter(
         return pa.string(), lambda text: text if isinstance(text, str) else text.decode()
     message_type = field.message_type
     if message_type is None:
-        return _SCALARS.get(field.cpp_type, pa.binary()), lambda value: value
+        return _ARROW_TYPES_BY_CPP_TYPE.get(field.cpp_type, pa.binary()), lambda value: value
     if message_type.full_name == "google.protobuf.Timestamp":
         return pa.timestamp("us", "UTC"), lambda time: time.ToMicroseconds()
     field_count = len(message_type.fields)
     if (
-        message_type.full_name in parents
+        message_type.full_name in enclosing_message_names
         or not field_count
-        or not may_expand(len(parents), field_count)
+        or not may_expand(len(enclosing_message_names), field_count)
     ):
         # Arrow has no recursive types, Parquet no empty ones.
         return pa.binary(), lambda message: message.SerializePartialToString()
-    return _struct_type_and_converter(message_type, parents, may_expand)
+    return _struct_type_and_converter(message_type, enclosing_message_names, may_expand)

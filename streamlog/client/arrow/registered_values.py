@@ -1,12 +1,13 @@
-"""Decodes values that have a registered schema into typed columns.
+"""Decodes record values that have a schema in the schema registry into typed Arrow columns.
 
-A reading may contain several schemas, and plain JSON objects between them. A first pass finds the
-type that covers them all. The resulting `pyarrow.Schema` carries a mark in its metadata, so whoever
-gets it as `values`, even in another process, looks for registered schemas too.
+The records that are read together may have several schemas, and plain JSON objects between them. A
+first pass finds the Arrow type that covers them all. The resulting `pyarrow.Schema` has the key
+REGISTRY_MARK_KEY in its metadata. A later read that gets this schema as its `values` argument, even
+in another process, therefore looks for registered schemas too.
 
-Each batch takes three steps: `find_schema_ids` in a thread, `load_schemas` on the event loop, and then
-`infer_type` or `RegisteredValueDecoder.decode` in a thread. The modules that need the extra `schemas` are
-imported only once a schema has been found.
+Each batch takes three steps: `find_schema_ids` in a thread, `load_schemas` on the event loop, and
+then `infer_type` or `RegisteredValueDecoder.decode` in a thread. The modules that need the extra
+`schemas` are imported only once a schema has been found.
 """
 
 from __future__ import annotations
@@ -31,11 +32,18 @@ from streamlog.schemas.errors import format_field_path
 from streamlog.schemas.header import HEADER_BYTES
 
 FAILED_LOOKUPS_MAX: Final = 100
-"""After this many failed schema lookups in one batch, the batch's higher ids are not looked up."""
+"""The most failed lookups in the schema registry for one batch of records.
+
+After that, the batch's remaining schema ids are not looked up, unless they are cached.
+"""
 REGISTRY_MARK_KEY: Final = b"streamlog.values"
 """The metadata key that marks an Arrow schema as describing values with registered schemas."""
 ONLY_SCHEMAS, ALSO_JSON = b"schema", b"schema,json"
-"""The values of the mark. They say whether the first pass also saw fields of plain JSON."""
+"""The values of REGISTRY_MARK_KEY in the metadata of an inferred Arrow schema.
+
+ONLY_SCHEMAS means that all its fields come from registered schemas. ALSO_JSON means that plain JSON
+values contributed fields too.
+"""
 
 SchemasById = Mapping[int, Schema | str]
 """Each schema id's schema, or the problem to report for the values that carry that id.
@@ -101,7 +109,7 @@ class _PayloadsOfSchema:
     schema: Schema
     structure: Any
     payloads: dict[int, bytes] = field(default_factory=dict)
-    """The payloads by row."""
+    """The record values without their schema headers, by their row index in the Arrow batch."""
 
 
 def infer_type(
@@ -140,9 +148,9 @@ def merge_into_arrow_schema(registered: pa.StructType, plain: pa.StructType) -> 
 
     The result has the metadata key `REGISTRY_MARK_KEY`, so that its users look up registered schemas.
     """
-    mark = ALSO_JSON if plain.num_fields else ONLY_SCHEMAS
+    metadata_value = ALSO_JSON if plain.num_fields else ONLY_SCHEMAS
     return json_types.to_storable_schema(widen_struct(registered, plain)).with_metadata(
-        {REGISTRY_MARK_KEY: mark}
+        {REGISTRY_MARK_KEY: metadata_value}
     )
 
 
@@ -166,32 +174,35 @@ class RegisteredValueDecoder:
 
         A null or invalid value gives a null in every array.
         """
-        groups, plain_values_by_row, problems_by_row = _group_by_schema(values, schemas)
+        payload_groups, plain_values_by_row, problems_by_row = _group_by_schema(values, schemas)
         rows: list[object] = [None] * len(values)
-        for group in groups:
-            schema_arrow_type, convert = _arrow_type_and_converter(group)
-            is_row = _as_row_type(schema_arrow_type) == schema_arrow_type
+        for payload_group in payload_groups:
+            schema_arrow_type, convert = _arrow_type_and_converter(payload_group)
+            is_struct_with_fields = _as_row_type(schema_arrow_type) == schema_arrow_type
             decoded_rows = _decode_payloads(
-                group,
-                self._warn_on_dropped_fields(group, schema_arrow_type, convert),
+                payload_group,
+                self._warn_on_dropped_fields(payload_group, schema_arrow_type, convert),
                 problems_by_row,
             )
-            if group.schema.schema_type == SchemaType.PROTOBUF:
+            if payload_group.schema.schema_type == SchemaType.PROTOBUF:
                 if schema_arrow_type == self._row_type:
                     for row, value in decoded_rows:
                         rows[row] = value
                     continue
-                messages = dict(
+                messages_by_row = dict(
                     decoded_rows
                 )  # Arrow turns them into the values that `converter_for` takes.
                 decoded_rows = zip(
-                    messages,
-                    pa.array(messages.values(), schema_arrow_type).to_pylist(),
+                    messages_by_row,
+                    pa.array(messages_by_row.values(), schema_arrow_type).to_pylist(),
                     strict=True,
                 )
             for row, value in decoded_rows:
                 rows[row] = _convert_or_mark_invalid(
-                    self._value_to_row, value if is_row else {"value": value}, row, problems_by_row
+                    self._value_to_row,
+                    value if is_struct_with_fields else {"value": value},
+                    row,
+                    problems_by_row,
                 )
         for row, plain_value in plain_values_by_row.items():
             try:
@@ -205,14 +216,17 @@ class RegisteredValueDecoder:
         return pa.array(rows, self._row_type).flatten(), problems_by_row
 
     def _warn_on_dropped_fields(
-        self, group: _PayloadsOfSchema, schema_arrow_type: pa.DataType, convert: ValueConverter
+        self,
+        payload_group: _PayloadsOfSchema,
+        schema_arrow_type: pa.DataType,
+        convert: ValueConverter,
     ) -> ValueConverter:
         """Wrap `convert` so that it logs one warning if a value has a field that would be dropped.
 
         Such a field has no column, and is not declared in the value's registered schema either. `schema_arrow_type` is
         the Arrow type of that schema.
         """
-        schema_type = group.schema.schema_type
+        schema_type = payload_group.schema.schema_type
         if self._warned_of_dropped_field or schema_type == SchemaType.AVRO:
             return convert
         # A declared field is never reported, because the caller may have chosen fewer columns.
@@ -236,7 +250,8 @@ class RegisteredValueDecoder:
             if dropped_field and not self._warned_of_dropped_field:
                 self._warned_of_dropped_field = True
                 LOG.warning(
-                    "field_left_out", extra={"schema_id": group.schema_id, "what": dropped_field}
+                    "field_left_out",
+                    extra={"schema_id": payload_group.schema_id, "what": dropped_field},
                 )
             return converted_value
 
@@ -245,29 +260,36 @@ class RegisteredValueDecoder:
 
 def _find_dropped_property(value: Any, arrow_type: pa.DataType) -> tuple[str | int, ...]:
     """Return the path of the first property in a JSON value that the Arrow type lacks, or `()`."""
-    steps: Iterable[tuple[str | int, Any]]
+    child_entries: Iterable[tuple[str | int, Any]]
     if type(value) is dict and (pa.types.is_struct(arrow_type) or pa.types.is_map(arrow_type)):
-        steps = value.items()
+        child_entries = value.items()
     elif type(value) is list and pa.types.is_list(arrow_type):
-        steps = enumerate(value)
+        child_entries = enumerate(value)
     else:
         return ()
     is_struct = pa.types.is_struct(arrow_type)
     if is_struct and not arrow_type.num_fields:
         return ()  # Such a value is stored as JSON text.
-    for step, child_value in steps:
+    for path_element, child_value in child_entries:
         # Arrow refuses to look up half of a surrogate pair, which JSON allows in a name.
-        if is_struct and arrow_type.get_field_index(str(step).encode(errors="surrogatepass")) < 0:
-            return (step,)
+        if (
+            is_struct
+            and arrow_type.get_field_index(str(path_element).encode(errors="surrogatepass")) < 0
+        ):
+            return (path_element,)
         if type(child_value) in (dict, list):
-            child_type = arrow_type.field(step).type if is_struct else _item_type(arrow_type)
+            child_type = (
+                arrow_type.field(path_element).type if is_struct else _item_type(arrow_type)
+            )
             if path := _find_dropped_property(child_value, child_type):
-                return (step, *path)
+                return (path_element, *path)
     return ()
 
 
-def _item_type(kind: pa.DataType) -> pa.DataType:
-    return kind.item_type if pa.types.is_map(kind) else kind.value_type
+def _item_type(container_type: pa.DataType) -> pa.DataType:
+    return (
+        container_type.item_type if pa.types.is_map(container_type) else container_type.value_type
+    )
 
 
 def _group_by_schema(
@@ -281,7 +303,7 @@ def _group_by_schema(
     if any(isinstance(schema, Schema) for schema in schemas.values()):
         from streamlog.schemas.structure import structure_of
 
-    groups: dict[tuple[int, object], _PayloadsOfSchema] = {}
+    payload_groups: dict[tuple[int, object], _PayloadsOfSchema] = {}
     plain_values_by_row: dict[int, bytes] = {}
     problems_by_row: ProblemsByRow = {}
     for row, value in enumerate(values.to_pylist()):
@@ -294,46 +316,52 @@ def _group_by_schema(
             problems_by_row[row] = schema
         else:
             try:
-                key = schema_id, structure_of(schema, payload)
+                schema_id_and_structure = schema_id, structure_of(schema, payload)
             except InvalidPayload as error:
                 problems_by_row[row] = _describe_schema_mismatch(schema_id, error)
                 continue
-            if key not in groups:
-                groups[key] = _PayloadsOfSchema(schema_id, schema, key[1])
-            groups[key].payloads[row] = payload
+            if schema_id_and_structure not in payload_groups:
+                payload_groups[schema_id_and_structure] = _PayloadsOfSchema(
+                    schema_id, schema, schema_id_and_structure[1]
+                )
+            payload_groups[schema_id_and_structure].payloads[row] = payload
     return (
-        sorted(groups.values(), key=lambda group: group.schema_id),
+        sorted(payload_groups.values(), key=lambda group: group.schema_id),
         plain_values_by_row,
         problems_by_row,
     )
 
 
-def _arrow_type_and_converter(group: _PayloadsOfSchema) -> Conversion:
+def _arrow_type_and_converter(payload_group: _PayloadsOfSchema) -> Conversion:
     from streamlog.client.arrow.schema_types import derive_type_and_converter
 
-    return derive_type_and_converter(group.structure)
+    return derive_type_and_converter(payload_group.structure)
 
 
-def _as_row_type(kind: pa.DataType) -> pa.StructType:
+def _as_row_type(arrow_type: pa.DataType) -> pa.StructType:
     """Return a struct type that has fields as it is. Wrap any other type in a field named `value`."""
-    return kind if pa.types.is_struct(kind) and kind.num_fields else pa.struct({"value": kind})
+    return (
+        arrow_type
+        if pa.types.is_struct(arrow_type) and arrow_type.num_fields
+        else pa.struct({"value": arrow_type})
+    )
 
 
 def _decode_payloads(
-    group: _PayloadsOfSchema, convert: ValueConverter, problems_by_row: ProblemsByRow
+    payload_group: _PayloadsOfSchema, convert: ValueConverter, problems_by_row: ProblemsByRow
 ) -> Iterator[tuple[int, Any]]:
     from streamlog.schemas.structure import message_of
 
-    schema = group.schema
+    schema = payload_group.schema
     is_protobuf = schema.schema_type == SchemaType.PROTOBUF
-    for row, payload in group.payloads.items():
+    for row, payload in payload_group.payloads.items():
         try:
             if is_protobuf:
                 yield row, convert(message_of(schema, payload))
             else:
                 yield row, convert(schema.decode(payload, native=True))
         except ValueError as error:
-            problems_by_row[row] = _describe_schema_mismatch(group.schema_id, error)
+            problems_by_row[row] = _describe_schema_mismatch(payload_group.schema_id, error)
 
 
 def _convert_or_mark_invalid(

@@ -25,9 +25,15 @@ from streamlog.schemas.json_schema.nodes import ACCEPT_ALL, ALL_KINDS, JsonSchem
 from streamlog.schemas.limits import LimitExceeded, StepBudget
 
 FIELDS_MAX: Final = 2_000
-"""The most fields of a reading, including nested ones. Each field takes memory in every row."""
+"""The most fields, including nested ones, in the Arrow type that is derived from registered schemas.
+
+Each field takes memory in every row.
+"""
 STEPS_MAX: Final = 20_000
-"""The most steps that one attempt to derive an Arrow type may take."""
+"""The limit on the work of one attempt to derive an Arrow type from a schema.
+
+A step is roughly one type or field of the schema that is visited.
+"""
 
 _AVRO_TYPES: Final = {
     "null": pa.null(),
@@ -59,7 +65,7 @@ _JSON_TYPES: Final = {
     "number": pa.float64(),
     "string": pa.string(),
 }
-_JSON_KINDS: Final = {
+_JSON_TYPE_NAMES_BY_PYTHON_TYPE: Final = {
     type(None): "null",
     bool: "boolean",
     int: "integer",
@@ -98,7 +104,7 @@ def derive_type_and_converter(structure: Any) -> Conversion:
     return deepest_conversion
 
 
-def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
+def _derive_at_depth(parsed_schema_type: Any, depth_max: int) -> Conversion | None:
     """Return a schema's Arrow type and converter, expanding nested types only down to `depth_max`.
 
     Return None if the type has too many fields, or takes too many steps to derive.
@@ -106,12 +112,12 @@ def _derive_at_depth(structure: Any, depth_max: int) -> Conversion | None:
     deriver = _ArrowTypeDeriver(depth_max)
     conversion: Conversion
     try:
-        if isinstance(structure, AvroType):
-            conversion = deriver.from_avro(structure, ()), lambda value: value
-        elif isinstance(structure, JsonSchemaNode):
-            conversion = deriver.json([structure], ()), lambda value: value
+        if isinstance(parsed_schema_type, AvroType):
+            conversion = deriver.from_avro(parsed_schema_type, ()), lambda value: value
+        elif isinstance(parsed_schema_type, JsonSchemaNode):
+            conversion = deriver.json([parsed_schema_type], ()), lambda value: value
         else:
-            conversion = message_type_and_converter(structure, deriver.may_expand)
+            conversion = message_type_and_converter(parsed_schema_type, deriver.may_expand)
     except (LimitExceeded, RecursionError):
         return None
     return conversion if field_count(conversion[0]) <= FIELDS_MAX else None
@@ -193,18 +199,26 @@ class _ArrowTypeDeriver:
     def _from_json_type_keyword(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
     ) -> pa.DataType:
-        kinds = ALL_KINDS.intersection(*map(_allowed_json_types, nodes))
-        if kinds == ALL_KINDS:  # A schema that lists properties but no type means an object.
-            kinds = kinds if not any(node.properties for node in nodes) else frozenset(["object"])
-        if kinds == ALL_KINDS:
+        json_type_names = ALL_KINDS.intersection(*map(_allowed_json_types, nodes))
+        if (
+            json_type_names == ALL_KINDS
+        ):  # A schema that lists properties but no type means an object.
+            json_type_names = (
+                json_type_names
+                if not any(node.properties for node in nodes)
+                else frozenset(["object"])
+            )
+        if json_type_names == ALL_KINDS:
             return pa.string()
-        builders: dict[str, Callable[..., pa.DataType]] = {
+        builders_by_json_type: dict[str, Callable[..., pa.DataType]] = {
             "array": self._from_json_array,
             "object": self._from_json_object,
         }
         return _common_type_of_all(
-            _JSON_TYPES[kind] if kind in _JSON_TYPES else builders[kind](nodes, parents)
-            for kind in sorted(kinds)
+            _JSON_TYPES[json_type_name]
+            if json_type_name in _JSON_TYPES
+            else builders_by_json_type[json_type_name](nodes, parents)
+            for json_type_name in sorted(json_type_names)
         )
 
     def _from_json_array(
@@ -213,11 +227,13 @@ class _ArrowTypeDeriver:
         if not self.may_expand(len(parents) - 1, 1):
             return pa.string()
         other_item_nodes = [node.other_items for node in nodes if node.other_items]
-        choices = [
+        item_alternatives = [
             *([item_node] for node in nodes for item_node in node.prefix_items),
             other_item_nodes,
         ]
-        return pa.list_(_common_type_of_all(self.json(choice, parents) for choice in choices))
+        return pa.list_(
+            _common_type_of_all(self.json(item_nodes, parents) for item_nodes in item_alternatives)
+        )
 
     def _from_json_object(
         self, nodes: list[JsonSchemaNode], parents: tuple[frozenset[JsonSchemaNode], ...]
@@ -246,21 +262,27 @@ class _ArrowTypeDeriver:
         )
 
 
-def _common_type_of_all(kinds: Iterable[pa.DataType]) -> pa.DataType:
-    return reduce(common_type, kinds, pa.null())
+def _common_type_of_all(arrow_types: Iterable[pa.DataType]) -> pa.DataType:
+    return reduce(common_type, arrow_types, pa.null())
 
 
 def _from_avro_scalar(node: AvroType) -> pa.DataType:
-    logical = logical_type(node)
-    if logical == "decimal":
+    logical_type_name = logical_type(node)
+    if logical_type_name == "decimal":
         return decimal_type(node.properties["precision"], node.properties.get("scale", 0))
     if node.kind == "long" and node.properties.get("logicalType") in _NANOSECOND_TYPES:
-        logical = node.properties["logicalType"]  # Python has no such type, but Arrow has.
-    return _AVRO_TYPES[logical or node.kind]
+        logical_type_name = node.properties[
+            "logicalType"
+        ]  # Python has no such type, but Arrow has.
+    return _AVRO_TYPES[logical_type_name or node.kind]
 
 
 def _allowed_json_types(node: JsonSchemaNode) -> frozenset[str]:
     if node.values is None or node.kinds != ALL_KINDS:
         return node.kinds
-    kinds = {_JSON_KINDS[type(value)] for value in node.values.values()}
-    return frozenset([*kinds, "integer"] if "number" in kinds else kinds)
+    json_type_names = {
+        _JSON_TYPE_NAMES_BY_PYTHON_TYPE[type(value)] for value in node.values.values()
+    }
+    return frozenset(
+        [*json_type_names, "integer"] if "number" in json_type_names else json_type_names
+    )

@@ -1,4 +1,4 @@
-"""Decides the columns of a reading: values stay bytes, or are expanded into their fields.
+"""Chooses the columns for records that are read as Arrow: values stay bytes, or become their fields.
 
 Invariant: each record becomes exactly one row, whatever its value is.
 """
@@ -25,8 +25,12 @@ Values: TypeAlias = Literal["bytes", "json", "schema"] | pa.Schema | type[Messag
 
 _COLUMNS_WITHOUT_VALUE: Final = RECORD_SCHEMA.remove(RECORD_SCHEMA.get_field_index("value"))
 _TOMBSTONE: Final = pa.field("tombstone", pa.bool_())
-_INVALID: Final = pa.field("invalid_value", pa.binary())
-_BUILT_IN_COLUMN_NAMES: Final = (*_COLUMNS_WITHOUT_VALUE.names, _TOMBSTONE.name, _INVALID.name)
+_INVALID_VALUE_FIELD: Final = pa.field("invalid_value", pa.binary())
+_BUILT_IN_COLUMN_NAMES: Final = (
+    *_COLUMNS_WITHOUT_VALUE.names,
+    _TOMBSTONE.name,
+    _INVALID_VALUE_FIELD.name,
+)
 
 
 class InvalidValue(RecordUndecodable):
@@ -49,7 +53,7 @@ class InvalidValue(RecordUndecodable):
 
 
 class ArrowLayout:
-    """The columns (`schema`) of a `Reading`'s Arrow result, and the decoding of values into them.
+    """The columns (`schema`) of records that are read as Arrow, and the decoding of values into them.
 
     The constructor raises TypeError or ValueError.
     """
@@ -66,19 +70,23 @@ class ArrowLayout:
         self.renamed_fields: dict[str, str] = {}
         """The column name of each field whose own name collides with a built-in column."""
         if self._decoder is not None:
-            fields = self._decoder.schema
-            names = column_names(fields.names, _BUILT_IN_COLUMN_NAMES)
+            value_schema = self._decoder.schema
+            value_column_names = column_names(value_schema.names, _BUILT_IN_COLUMN_NAMES)
             self.renamed_fields = {
                 field_name: column_name
-                for field_name, column_name in zip(fields.names, names, strict=True)
+                for field_name, column_name in zip(
+                    value_schema.names, value_column_names, strict=True
+                )
                 if field_name != column_name
             }
             built_in_fields = [
                 *_COLUMNS_WITHOUT_VALUE,
                 _TOMBSTONE,
-                *([_INVALID] if keep_invalid else []),
+                *([_INVALID_VALUE_FIELD] if keep_invalid else []),
             ]
-            self.schema = pa.schema([*built_in_fields, *zip(names, fields.types, strict=True)])
+            self.schema = pa.schema(
+                [*built_in_fields, *zip(value_column_names, value_schema.types, strict=True)]
+            )
 
     def convert_batch(
         self, batch: pa.RecordBatch, schemas: SchemasById | None = None
@@ -92,16 +100,16 @@ class ArrowLayout:
             return batch
         values = batch["value"]
         if isinstance(self._decoder, RegisteredValueDecoder):
-            fields, problems_by_row = self._decoder.decode(values, schemas or {})
+            decoded_columns, problems_by_row = self._decoder.decode(values, schemas or {})
         else:
-            fields, problems_by_row = self._decoder.decode(values)
+            decoded_columns, problems_by_row = self._decoder.decode(values)
         built_in_columns = [*batch.select(_COLUMNS_WITHOUT_VALUE.names).columns, values.is_null()]
         if self._keep_invalid:
             invalid_rows = [row if row in problems_by_row else None for row in range(len(values))]
             built_in_columns.append(values.take(pa.array(invalid_rows, pa.int32())))
         elif problems_by_row:
             raise InvalidValue(batch, problems_by_row)
-        return pa.RecordBatch.from_arrays([*built_in_columns, *fields], schema=self.schema)
+        return pa.RecordBatch.from_arrays([*built_in_columns, *decoded_columns], schema=self.schema)
 
 
 def column_names(fields: Sequence[str], reserved: Collection[str]) -> list[str]:

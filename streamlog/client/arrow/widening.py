@@ -15,8 +15,8 @@ import pyarrow as pa
 
 DECIMAL_DIGITS_MAX: Final = 38
 """The largest decimal precision that query engines support."""
-_UNITS: Final = ("s", "ms", "us", "ns")
-_INTEGER_DIGITS: Final = 20
+_TIME_UNITS_COARSEST_FIRST: Final = ("s", "ms", "us", "ns")
+_INTEGER_DECIMAL_DIGITS_MAX: Final = 20
 
 
 def common_type(one: pa.DataType, other: pa.DataType) -> pa.DataType:
@@ -70,31 +70,40 @@ def decimal_type(precision: int, scale: int) -> pa.DataType:
 
 def _common_scalar_type(first_type: pa.DataType, second_type: pa.DataType) -> pa.DataType:
     both_types = (first_type, second_type)
-    types = pa.types
-    if all(map(types.is_integer, both_types)):
-        if all(map(types.is_unsigned_integer, both_types)):
+    arrow_type_checks = pa.types
+    if all(map(arrow_type_checks.is_integer, both_types)):
+        if all(map(arrow_type_checks.is_unsigned_integer, both_types)):
             return pa.uint64()
-        return decimal_type(_INTEGER_DIGITS, 0) if pa.uint64() in both_types else pa.int64()
+        return (
+            decimal_type(_INTEGER_DECIMAL_DIGITS_MAX, 0)
+            if pa.uint64() in both_types
+            else pa.int64()
+        )
     if all(
-        types.is_integer(scalar_type) or types.is_floating(scalar_type)
+        arrow_type_checks.is_integer(scalar_type) or arrow_type_checks.is_floating(scalar_type)
         for scalar_type in both_types
     ):
         return pa.float64()
     if all(
-        types.is_integer(scalar_type) or types.is_decimal(scalar_type) for scalar_type in both_types
+        arrow_type_checks.is_integer(scalar_type) or arrow_type_checks.is_decimal(scalar_type)
+        for scalar_type in both_types
     ):
         scale = max(
-            scalar_type.scale for scalar_type in both_types if types.is_decimal(scalar_type)
+            scalar_type.scale
+            for scalar_type in both_types
+            if arrow_type_checks.is_decimal(scalar_type)
         )
         integer_digit_counts = (
             scalar_type.precision - scalar_type.scale
-            if types.is_decimal(scalar_type)
-            else _INTEGER_DIGITS
+            if arrow_type_checks.is_decimal(scalar_type)
+            else _INTEGER_DECIMAL_DIGITS_MAX
             for scalar_type in both_types
         )
         return decimal_type(max(integer_digit_counts) + scale, scale)
-    if all(map(types.is_time, both_types)) or (
-        all(map(types.is_timestamp, both_types)) and first_type.tz == second_type.tz
+    if all(map(arrow_type_checks.is_time, both_types)) or (
+        all(map(arrow_type_checks.is_timestamp, both_types)) and first_type.tz == second_type.tz
     ):
-        return max(both_types, key=lambda scalar_type: _UNITS.index(scalar_type.unit))
+        return max(
+            both_types, key=lambda scalar_type: _TIME_UNITS_COARSEST_FIRST.index(scalar_type.unit)
+        )
     return pa.binary() if pa.binary() in both_types else pa.string()

@@ -51,13 +51,14 @@ METADATA_AGE_MS_MAX: Final = 60_000
 """The longest time between two refreshes, which find new partitions and moved nodes."""
 REFRESH_SPACING_MS_FIRST: Final = 20
 REFRESH_SPACING_MS_MAX: Final = 250
-"""The longest pause between refreshes while leaders are missing. Pausing limits the load during an
-election.
+"""The longest pause between two metadata refreshes while partition leaders are unknown.
+
+Pausing limits the load on the nodes during an election.
 """
 NODE_TIMEOUT_MS_FIRST: Final = 1_000
-"""The first timeout per node for a request that another node could also answer."""
+"""How long the first attempt at each node may take, for a request that any node can answer."""
 SILENT_NODE_AVOID_MS: Final = 30_000
-"""How long a node that has not answered is asked only after all others."""
+"""How long, after a node has failed to answer, the client tries all other nodes before it."""
 TOPICS_PER_REQUEST_MAX: Final = 1_000
 TOPIC_NAME_CHARACTERS_MAX: Final = 249
 """The longest valid topic name. A longer one could make a shared request too large."""
@@ -149,18 +150,21 @@ class ClusterMetadata:
         self._topics: dict[str, CachedTopic] = {}
         self._topic_names_by_id: dict[int, str] = {}
         self._tracked_topics: dict[str, None] = {}
-        """The topics that were found once. They are kept fresh, even if they are recreated."""
-        self._awaited_topics: dict[str, None] = {}
-        """The topics that a caller is waiting for."""
+        """The names of the topics that a lookup has found, which every metadata refresh includes.
+
+        A topic stays here even if it is deleted and recreated.
+        """
+        self._topics_being_looked_up: dict[str, None] = {}
+        """The names of the topics whose metadata a caller is currently waiting for."""
         self._topic_errors: dict[str, ClientError] = {}
         self._listeners: list[Callable[[], None]] = []
         self._round_robin_counter = int(self.environment.random.random() * 1024)
         self._node_avoided_until_ms: dict[str, float] = {}
         self._response_count = 0
         self._refresh_count = 0
-        """The number of responses that covered all tracked topics."""
+        """The number of completed metadata refreshes that covered all topics in use."""
         self._last_attempt_error: ClientError | None = None
-        """The error of the most recent attempt, if no node has answered since."""
+        """The error of the last failed call to a node, or None if a node has answered since."""
         self._login_error: ClientError | None = None
         """The login or permission error of the last refresh, if it was refused."""
         self._request_lock = asyncio.Lock()
@@ -174,7 +178,7 @@ class ClusterMetadata:
 
     def is_topic_tracked(self, name: str) -> bool:
         """Return whether refreshes include this topic, because it was found or is being looked up."""
-        return name in self._tracked_topics or name in self._awaited_topics
+        return name in self._tracked_topics or name in self._topics_being_looked_up
 
     def topic_error(self, name: str) -> ClientError | None:
         """Return the error that the latest metadata response reported for this topic, or None."""
@@ -191,8 +195,10 @@ class ClusterMetadata:
 
     def leader_address(self, topic_id: int, partition: int) -> str | None:
         """Return the "host:port" of a partition's leader, or None if none is known."""
-        view = self._partition(topic_id, partition)
-        return self._addresses.get(view.leader_node_id) if view is not None else None
+        cached_leader = self._partition(topic_id, partition)
+        return (
+            self._addresses.get(cached_leader.leader_node_id) if cached_leader is not None else None
+        )
 
     def note_leader(
         self, topic_id: int, partition: int, *, node_id: int, term: int, address: str = ""
@@ -201,18 +207,21 @@ class ClusterMetadata:
 
         The report is ignored if its Raft term is lower than the cached one.
         """
-        view = self._partition(topic_id, partition)
-        if view is None or term < view.leader_term or node_id == 0:
+        cached_leader = self._partition(topic_id, partition)
+        if cached_leader is None or term < cached_leader.leader_term or node_id == 0:
             return False
         if address and node_id not in self._addresses:
             self._addresses[node_id] = address
             self._live_node_ids[node_id] = None
-        is_news = (node_id, term) != (view.leader_node_id, view.leader_term)
-        if term == view.leader_term and view.leader_node_id != 0:
+        has_leader_changed = (node_id, term) != (
+            cached_leader.leader_node_id,
+            cached_leader.leader_term,
+        )
+        if term == cached_leader.leader_term and cached_leader.leader_node_id != 0:
             return False  # A term has only one leader, and we know it.
-        view.leader_node_id = node_id
-        view.leader_term = term
-        return is_news
+        cached_leader.leader_node_id = node_id
+        cached_leader.leader_term = term
+        return has_leader_changed
 
     def apply_not_leader_hint(self, topic_id: int, partition: int, error: ClientError) -> bool:
         """Cache the leader that a NOT_LEADER error names, and return whether that changed the cache."""
@@ -267,20 +276,20 @@ class ClusterMetadata:
                 f"topic name {name[:20]!r}… has {len(name)} characters; allowed are 1 to"
                 f" {TOPIC_NAME_CHARACTERS_MAX}",
             )
-        now_ms = self.environment.clock.monotonic_ms
-        started_at_ms = now_ms() if since_ms is None else since_ms
-        total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
-        deadline_ms = started_at_ms + self.policy.unknown_topic_wait_ms
+        read_clock_ms = self.environment.clock.monotonic_ms
+        started_at_ms = read_clock_ms() if since_ms is None else since_ms
+        total_timeout_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
+        unknown_topic_deadline_ms = started_at_ms + self.policy.unknown_topic_wait_ms
         backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self.environment.random)
         seen_response_count = self._response_count
         try:
             while (cached_topic := self._topics.get(name)) is None or len(
                 cached_topic.partitions
             ) < partitions:
-                self._awaited_topics[name] = None
+                self._topics_being_looked_up[name] = None
                 try:
                     await self._fetch_or_share_response(
-                        seen_response_count, started_at_ms + total_ms - now_ms()
+                        seen_response_count, started_at_ms + total_timeout_ms - read_clock_ms()
                     )
                 except ClientError:
                     if name in self._topics or name not in self._topic_errors:
@@ -292,7 +301,9 @@ class ClusterMetadata:
                 cached_topic, error = self._topics.get(name), self._topic_errors.get(name)
                 if cached_topic is None and error is None:
                     continue  # The shared request began before this topic was sought.
-                if now_ms() >= deadline_ms or (error and error.reason != Reason.UNKNOWN_TOPIC.name):
+                if read_clock_ms() >= unknown_topic_deadline_ms or (
+                    error and error.reason != Reason.UNKNOWN_TOPIC.name
+                ):
                     if cached_topic is None:
                         assert error is not None
                         raise copy_error(error)
@@ -300,7 +311,7 @@ class ClusterMetadata:
                 if cached_topic is None or len(cached_topic.partitions) < partitions:
                     await asyncio.sleep(backoff.next_delay_ms() / 1000)
         finally:
-            self._awaited_topics.pop(name, None)
+            self._topics_being_looked_up.pop(name, None)
         self._tracked_topics[name] = None
         return cached_topic
 
@@ -360,9 +371,9 @@ class ClusterMetadata:
                     self._refresh_count if everything else self._response_count
                 ) == seen_response_count:
                     await self._fetch_topics(
-                        {**self._awaited_topics, **self._tracked_topics}
+                        {**self._topics_being_looked_up, **self._tracked_topics}
                         if everything
-                        else self._awaited_topics
+                        else self._topics_being_looked_up
                     )
                     self._response_count += 1
                     self._refresh_count += everything
@@ -375,9 +386,9 @@ class ClusterMetadata:
             listener()
 
     async def _fetch_topics(self, topics: Mapping[str, None]) -> None:
-        """Request and cache the metadata of these topics, without a timeout."""
+        """Request the metadata of these topics and cache it, retrying without an overall timeout."""
         names = sorted(topics)
-        relevant_topics = {**self._awaited_topics, **self._tracked_topics}
+        relevant_topics = {**self._topics_being_looked_up, **self._tracked_topics}
         self._topic_errors = {
             name: error for name, error in self._topic_errors.items() if name in relevant_topics
         }
@@ -403,15 +414,15 @@ class ClusterMetadata:
         The object that owns this cache runs it as a background task.
         """
         backoff = Backoff(REFRESH_SPACING_MS_FIRST, REFRESH_SPACING_MS_MAX, self.environment.random)
-        now_ms = self.environment.clock.monotonic_ms
+        read_clock_ms = self.environment.clock.monotonic_ms
         while True:
-            idle_since_ms = now_ms()
+            idle_since_ms = read_clock_ms()
             try:
                 async with asyncio.timeout(METADATA_AGE_MS_MAX / 1000):
                     await self._refresh_wanted.wait()
             except TimeoutError:
                 pass  # The periodic refresh is due.
-            if now_ms() - idle_since_ms > REFRESH_SPACING_MS_MAX:
+            if read_clock_ms() - idle_since_ms > REFRESH_SPACING_MS_MAX:
                 backoff.reset()
             self._refresh_wanted.clear()
             try:
@@ -447,18 +458,20 @@ class ClusterMetadata:
         fail in that way.
         """
         total_ms = self.policy.total_timeout_ms if timeout_ms is None else timeout_ms
-        retries = RetryBudget(self.environment, total_ms)
+        retry_budget = RetryBudget(self.environment, total_ms)
         node_timeout_ms = NODE_TIMEOUT_MS_FIRST if idempotent else self.policy.request_timeout_ms
         error: ClientError | None = None
         while True:
-            only_tls = not self.connections.cluster_id
+            has_only_tls_failures = not self.connections.cluster_id
             for connection in self.connections_to_try():
-                remaining_ms = retries.remaining_ms
+                remaining_ms = retry_budget.remaining_ms
                 if remaining_ms <= 0:
                     break
-                attempt_ms = min(remaining_ms, node_timeout_ms, self.policy.request_timeout_ms)
+                attempt_timeout_ms = min(
+                    remaining_ms, node_timeout_ms, self.policy.request_timeout_ms
+                )
                 try:
-                    call = connection.unary(request, response, attempt_ms + wait_ms)
+                    call = connection.unary(request, response, attempt_timeout_ms + wait_ms)
                     answer = await (connection.watch.wait(call) if idempotent else call)
                 except ClientError as failure:
                     if failure.code == DEADLINE_EXCEEDED and isinstance(failure, ConnectionLost):
@@ -467,18 +480,18 @@ class ClusterMetadata:
                         raise
                     if failure.indefinite and on_repeat is not None:
                         on_repeat()
-                    only_tls = only_tls and isinstance(failure, TlsFailed)
+                    has_only_tls_failures = has_only_tls_failures and isinstance(failure, TlsFailed)
                     self._last_attempt_error = error = _more_informative_error(failure, error)
                 else:
                     self._last_attempt_error = self._login_error = None
                     return answer
-            if only_tls and isinstance(error, TlsFailed):
+            if has_only_tls_failures and isinstance(error, TlsFailed):
                 error.retriable = False
                 raise error
             if error is not None and on_failure is not None:
                 on_failure(error)
             node_timeout_ms *= 2
-            if not await retries.pause(error.retry_after_ms if error else 0):
+            if not await retry_budget.pause(error.retry_after_ms if error else 0):
                 raise error or self._no_answer_error()
 
     def connections_to_try(self) -> list[NodeConnection]:
@@ -504,9 +517,9 @@ class ClusterMetadata:
                 ordered_addresses[address] = None
         now_ms = self.environment.clock.monotonic_ms()
         avoided_until_ms = self._node_avoided_until_ms = {
-            address: at_ms
-            for address, at_ms in self._node_avoided_until_ms.items()
-            if now_ms < at_ms
+            address: expires_at_ms
+            for address, expires_at_ms in self._node_avoided_until_ms.items()
+            if now_ms < expires_at_ms
         }
         return [
             self.connections.to(address)
@@ -556,10 +569,10 @@ class ClusterMetadata:
 
     # Responses -----------------------------------------------------------------------------
 
-    def _apply_response(self, answer: GetMetadataResponse) -> None:
-        self._addresses = {node.node_id: node.address for node in answer.nodes}
-        self._live_node_ids = {node.node_id: None for node in answer.nodes if node.live}
-        for topic in answer.topics:
+    def _apply_response(self, response: GetMetadataResponse) -> None:
+        self._addresses = {node.node_id: node.address for node in response.nodes}
+        self._live_node_ids = {node.node_id: None for node in response.nodes if node.live}
+        for topic in response.topics:
             if topic.HasField("error"):
                 error = self._topic_errors[topic.name] = error_from_proto(topic.error)
                 if not isinstance(error, PermissionDenied):
@@ -571,9 +584,9 @@ class ClusterMetadata:
                 self._cache_topic(topic)
 
     def _forget_topic(self, name: str) -> None:
-        view = self._topics.pop(name, None)
-        if view is not None:
-            self._topic_names_by_id.pop(view.topic_id, None)
+        cached_topic = self._topics.pop(name, None)
+        if cached_topic is not None:
+            self._topic_names_by_id.pop(cached_topic.topic_id, None)
 
     def _cache_topic(self, topic: TopicMetadata) -> None:
         previous_topic = self._topics.get(topic.name)
@@ -629,7 +642,10 @@ def _more_informative_error(
 
 
 def checked_call_policy(policy: CallPolicy | None) -> CallPolicy:
-    """Return the given policy, or the default one. Raises TypeError."""
+    """Return `policy`, or the default `CallPolicy` if it is None.
+
+    Raises TypeError if it is of another type.
+    """
     if policy is not None and not isinstance(policy, CallPolicy):
         raise TypeError(f"policy is {policy!r}, of type {type(policy).__name__}; give a CallPolicy")
     return policy or CallPolicy()

@@ -86,7 +86,7 @@ class NodeConnection:
         return self._handshake_result
 
     def forget_handshake(self) -> None:
-        """Require a new handshake, because the connection broke."""
+        """Discard the cached handshake after the connection broke, so that the next call repeats it."""
         self._handshake_result = None
 
     async def unary(
@@ -117,7 +117,7 @@ class NodeConnection:
         return self._channel.stream(method)
 
     async def close(self) -> None:
-        """End all calls."""
+        """Close the channel to the node, which ends all calls in progress."""
         await self.watch.close()
         await self._channel.close()
 
@@ -161,20 +161,20 @@ class NodeConnection:
 
     async def _perform_handshake(self) -> NodeHandshake:
         try:
-            answer = await self.watch.wait(
+            response = await self.watch.wait(
                 self._call(self._handshake_request(), HandshakeResponse, HANDSHAKE_TIMEOUT_MS)
             )
         except ClientError as error:
             error.indefinite = False  # The real request has not been sent yet.
             raise
-        self._pool.check_same_cluster(answer.cluster_id, self.address)
-        self.node_id = answer.node_id
+        self._pool.check_same_cluster(response.cluster_id, self.address)
+        self.node_id = response.node_id
         return NodeHandshake(
-            node_id=answer.node_id,
-            cluster_id=answer.cluster_id,
-            batch_bytes_max=answer.max_batch_bytes or BATCH_BYTES_MAX_DEFAULT,
-            message_bytes_max=answer.max_message_bytes or MESSAGE_BYTES_MAX_DEFAULT,
-            produce_inflight_bytes_max=answer.max_produce_inflight_bytes
+            node_id=response.node_id,
+            cluster_id=response.cluster_id,
+            batch_bytes_max=response.max_batch_bytes or BATCH_BYTES_MAX_DEFAULT,
+            message_bytes_max=response.max_message_bytes or MESSAGE_BYTES_MAX_DEFAULT,
+            produce_inflight_bytes_max=response.max_produce_inflight_bytes
             or MESSAGE_BYTES_MAX_DEFAULT,
         )
 
@@ -249,8 +249,8 @@ async def fetch_all_pages(
     `call` must send `request`. This function sets the request's `page_token` between the calls.
     """
     pages: list[Any] = [await call()]
-    while token := pages[-1].next_page_token:
-        request.page_token = token
+    while next_page_token := pages[-1].next_page_token:
+        request.page_token = next_page_token
         pages.append(await call())
     return pages
 
@@ -262,20 +262,21 @@ async def receive_until_closed(
     on_message: Callable[[ResponseT, int], None],
     is_waiting: Callable[[], bool] = lambda: True,
 ) -> ClientError:
-    """Pass each message and its size to `on_message` until the stream ends, and return why it ended.
+    """Pass each message of a stream and its size in bytes to `on_message`, until the stream ends.
 
-    The stream also ends if its node is down. `is_waiting` says whether a message is expected.
+    Return the error that says why it ended. The stream also ends if its node is down. `is_waiting`
+    says whether a message is expected, because only then does silence trigger a check of the node.
     """
     address = connection.address
-    watch = connection.watch
+    frozen_node_detector = connection.watch
 
     async def read() -> None:
         while (message_bytes := await stream.receive()) is not None:
-            watch.has_responded = True
+            frozen_node_detector.has_responded = True
             on_message(response.FromString(message_bytes), len(message_bytes))
 
     try:
-        await watch.wait(read(), is_waiting)
+        await frozen_node_detector.wait(read(), is_waiting)
         end_reason = "ended the stream"
     except ConnectionLost as error:
         stream.cancel()

@@ -35,16 +35,19 @@ from streamlog.model.errors import DEADLINE_EXCEEDED, UNAVAILABLE, Reason
 from streamlog.v1.access_service_pb2 import LoginRequest, LoginResponse
 
 LOGIN_TIMEOUT_MS: Final = 5_000
-FUNCTION_TIMEOUT_MS: Final = 30_000
-"""The timeout for a token function that is a coroutine. A thread cannot be cancelled."""
-FUNCTION_PAUSE_MS: Final = 1_000
+TOKEN_FUNCTION_TIMEOUT_MS: Final = 30_000
+"""How long to wait for the application's token function, if it is a coroutine function.
+
+A blocking function has no timeout, because its thread cannot be cancelled.
+"""
+TOKEN_FUNCTION_RETRY_DELAY_MS: Final = 1_000
 """The pause before a token function that has failed is called again."""
 RENEW_AT_FRACTION: Final = 0.8
 """The fraction of a session's lifetime after which the client logs in again."""
 NONCE_BYTES: Final = 24
 
 IssuedToken = tuple[str, float]
-"""A token, and the milliseconds after which to get the next one."""
+"""A bearer token, and the number of milliseconds after which the client must renew it."""
 
 
 def login_error(reason: Reason, message: str, retry_after_ms: int = 0) -> NotSent:
@@ -113,29 +116,35 @@ class FunctionTokenSource:
         self._function = function
         self._run_in_thread = environment.offload
         self._failure_reason = Reason.AUTHENTICATION_FAILED
-        """The reason to report when the function fails.
+        """The error reason to report when the application's token function fails.
 
         It is a permanent error until the function has worked once, and a temporary one afterwards.
         """
 
     async def issue(self) -> IssuedToken:
         """Get a token from the application's function. Raises NotSent if the function fails."""
-        name = f"the token function {function_name(self._function)}"
+        function_description = f"the token function {function_name(self._function)}"
         try:
             result = await self._run_in_thread(self._function)
             if isawaitable(result):
-                async with asyncio.timeout(FUNCTION_TIMEOUT_MS / 1_000):
+                async with asyncio.timeout(TOKEN_FUNCTION_TIMEOUT_MS / 1_000):
                     result = await result
         except BaseException as error:
             if isinstance(error, asyncio.CancelledError) and as_application_error(error) is None:
                 raise
             log_callback_failure(self._function)
-            message = f"{name} raised {type(error).__name__}; the log has the traceback"
-            raise login_error(self._failure_reason, message, FUNCTION_PAUSE_MS) from None
+            message = (
+                f"{function_description} raised {type(error).__name__}; the log has the traceback"
+            )
+            raise login_error(
+                self._failure_reason, message, TOKEN_FUNCTION_RETRY_DELAY_MS
+            ) from None
         try:
-            token = checked_token(f"the result of {name}", result)
+            token = checked_token(f"the result of {function_description}", result)
         except (TypeError, ValueError) as error:
-            raise login_error(self._failure_reason, str(error), FUNCTION_PAUSE_MS) from None
+            raise login_error(
+                self._failure_reason, str(error), TOKEN_FUNCTION_RETRY_DELAY_MS
+            ) from None
         self._failure_reason = Reason.AUTHENTICATION_UNAVAILABLE
         return token, math.inf
 
@@ -183,18 +192,20 @@ class ScramTokenSource:
 
     async def _run_scram_exchange(self, stream: TransportStream, password: str) -> IssuedToken:
         environment = self._environment
-        scram = ScramClient(self._mechanism, self._user, environment.random_bytes(NONCE_BYTES))
-        challenge_response = await _login_round_trip(
-            stream, LoginRequest(mechanism=self._mechanism, message=scram.first_message)
+        scram_client = ScramClient(
+            self._mechanism, self._user, environment.random_bytes(NONCE_BYTES)
         )
-        salt, iterations = scram.read_challenge(challenge_response.message)
+        challenge_response = await _login_round_trip(
+            stream, LoginRequest(mechanism=self._mechanism, message=scram_client.first_message)
+        )
+        salt, iterations = scram_client.read_challenge(challenge_response.message)
         salted_password = await environment.offload(
             partial(self._salt_password, password, salt, iterations)
         )
         final_response = await _login_round_trip(
-            stream, LoginRequest(message=scram.final_message(salted_password))
+            stream, LoginRequest(message=scram_client.final_message(salted_password))
         )
-        scram.verify(final_response.message)
+        scram_client.verify(final_response.message)
         return checked_token(
             "its token", final_response.session_token
         ), final_response.lifetime_ms * RENEW_AT_FRACTION

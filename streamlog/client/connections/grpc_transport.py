@@ -64,18 +64,18 @@ resolve, as while a pod restarts, less and less often, up to two minutes apart.
 _DETAILS_TRAILER: Final = "grpc-status-details-bin"
 _CANCELLED: Final[int] = grpc.StatusCode.CANCELLED.value[0]
 _UNAVAILABLE: Final[int] = grpc.StatusCode.UNAVAILABLE.value[0]
-_CLOSED: Final = "the channel is closed"
+_CHANNEL_CLOSED_TEXT: Final = "the channel is closed"
 _INTERRUPTED_WRITE_TEXT: Final = "Internal error from Core"
 """The text that gRPC reports instead of the status when a node refuses a stream during a write."""
-_NOT_CONNECTED: Final = "failed to connect"
+_CONNECT_FAILED_PREFIX: Final = "failed to connect"
 _HUNG_UP_HINT: Final = (
     "it hung up at once, like a node that has reached its connection limit (open.connections,"
     " ulimit -n)"
 )
 _HUNG_UP_TLS_HINT: Final = f"{_HUNG_UP_HINT}, or one whose certificate has a key other than {ENDPOINT_KEY_TYPES_TEXT}; its log says which"
-"""The hint for a closed TLS connection.
+"""The advice added to a connection error when the server closes a TLS connection at once.
 
-A server with a recent gRPC hangs up without sending a certificate whose key it cannot use.
+A server with a recent gRPC does that if it cannot use the key of its own certificate.
 """
 _KAFKA_PORT_HINT: Final = (
     "this may be a port for Kafka's clients, and this client needs the native port"
@@ -103,9 +103,11 @@ def _transport_error(code: grpc.StatusCode, message: str | None, trailers: Any) 
     message = message or ""
     if message == _INTERRUPTED_WRITE_TEXT:
         return TransportError(_UNAVAILABLE, "the call ended while a message was sent")
-    if message.startswith(_NOT_CONNECTED):
+    if message.startswith(_CONNECT_FAILED_PREFIX):
         message += "".join(
-            f" ({likely})" for words, likely in _LIKELY_CAUSES.items() if words in message
+            f" ({likely_cause})"
+            for error_phrase, likely_cause in _LIKELY_CAUSES.items()
+            if error_phrase in message
         )
     return TransportError(code.value[0], message, details)
 
@@ -181,7 +183,7 @@ class _GrpcStream:
 
     def _require_call(self) -> Any:
         if self._call is None:
-            raise TransportError(_CANCELLED, _CLOSED)
+            raise TransportError(_CANCELLED, _CHANNEL_CLOSED_TEXT)
         return self._call
 
     async def _write(self, message: bytes) -> TransportError | None:
@@ -242,12 +244,15 @@ class _GrpcChannel:
         """The number of unary calls in progress."""
         self._unary_calls_done = asyncio.Event()
         self._unreachable_since_s: float | None = None
-        """The time of the first failed call since the last answer."""
+        """The event loop's time at which calls to the node began to fail as unavailable, or None.
+
+        An answer from the node resets it.
+        """
         self._resumed_after_fork: asyncio.Event | None = None
         """An event that exists only while the process forks, and is set when calls may continue."""
         self._closed = False
         self.loop = asyncio.get_running_loop()
-        _FORKS.add(self)
+        _FORK_GUARD.add(self)
 
     def _ensure_open(self) -> grpc.aio.Channel:
         if self._channel is not None:
@@ -277,7 +282,7 @@ class _GrpcChannel:
         if self._resumed_after_fork is not None:
             await self._resumed_after_fork.wait()
         if self._closed:
-            raise TransportError(_CANCELLED, _CLOSED)
+            raise TransportError(_CANCELLED, _CHANNEL_CLOSED_TEXT)
         self._unary_calls_in_flight += 1
         try:
             outcome = await _result_or_error(
@@ -299,7 +304,8 @@ class _GrpcChannel:
     async def _with_tls_diagnosis(self, error: TransportError) -> TransportError:
         """Return a connection error, rewritten to explain the TLS problem behind it if there is one."""
         if not (
-            error.message.startswith(_NOT_CONNECTED) and _POSSIBLE_TLS_ERROR.search(error.message)
+            error.message.startswith(_CONNECT_FAILED_PREFIX)
+            and _POSSIBLE_TLS_ERROR.search(error.message)
         ):
             return error
         async with self._tls_diagnosis_lock:  # Calls that fail together all get the result.
@@ -359,7 +365,7 @@ class _GrpcChannel:
             self._on_login_failed if method == LOGIN_METHOD else self._with_tls_diagnosis
         )
         if self._closed:
-            raise TransportError(_CANCELLED, _CLOSED)
+            raise TransportError(_CANCELLED, _CHANNEL_CLOSED_TEXT)
         if self._resumed_after_fork is not None:
             return _GrpcStream(None, explain_error)
         stream = _GrpcStream(
@@ -417,7 +423,7 @@ class GrpcConnector:
 
     def __init__(self, client_id: str = "", tls: TlsFiles | None = None) -> None:
         """Prepare gRPC's channel options. `client_id` is sent to the nodes in the user agent."""
-        _FORKS.check()
+        _FORK_GUARD.check()
         self._options = CHANNEL_OPTIONS
         self._tls = tls
         if client_id:
@@ -428,9 +434,9 @@ class GrpcConnector:
         return _GrpcChannel(address, self._options, self._tls)
 
 
-_FORKS: Final = ForkGuard()
+_FORK_GUARD: Final = ForkGuard()
 os.register_at_fork(
-    before=_FORKS.before,
-    after_in_parent=_FORKS.after_fork_in_parent,
-    after_in_child=_FORKS.after_fork_in_child,
+    before=_FORK_GUARD.before,
+    after_in_parent=_FORK_GUARD.after_fork_in_parent,
+    after_in_child=_FORK_GUARD.after_fork_in_child,
 )

@@ -54,50 +54,52 @@ class LeaderRouter:
         """Send each partition's query to its leader with `ask`, and return the answers by partition.
 
         Failed queries are retried, so they must be idempotent. A non-retriable error is raised at once.
-        With `within_ms`, the answers that arrived in that time are returned. Without it, the last error
-        is raised after the total timeout.
+        With `within_ms`, retries stop after that time, and the answers received so far are returned.
+        Without it, the last error is raised after the call policy's `total_timeout_ms`.
         """
         total_timeout_ms = (
             self._metadata.policy.total_timeout_ms if within_ms is None else within_ms
         )
-        retries = RetryBudget(self._metadata.environment, total_timeout_ms)
+        retry_budget = RetryBudget(self._metadata.environment, total_timeout_ms)
         answers_by_partition: dict[PartitionId, AnswerT] = {}
         while True:
-            questions_by_leader: dict[str, list[QuestionT]] = {}
+            queries_by_leader: dict[str, list[QuestionT]] = {}
             error: ClientError | None = None
-            for partition, question in questions.items():
+            for partition, query in questions.items():
                 if partition in answers_by_partition:
                     continue
                 address = self._metadata.leader_address(*partition)
                 if address is None:
                     error = no_leader_error(f"no leader of partition {partition[1]} is known")
                     continue
-                questions_by_leader.setdefault(address, []).append(question)
+                queries_by_leader.setdefault(address, []).append(query)
             failures = await asyncio.gather(
                 *(
                     self._call_leader(
-                        address, leader_questions, ask, answers_by_partition, total_timeout_ms
+                        address, leader_queries, ask, answers_by_partition, total_timeout_ms
                     )
-                    for address, leader_questions in questions_by_leader.items()
+                    for address, leader_queries in queries_by_leader.items()
                 )
             )
             error = next((failure for failure in failures if failure is not None), error)
             if error is None:
                 return answers_by_partition
-            if not await retries.pause(error.retry_after_ms):
+            if not await retry_budget.pause(error.retry_after_ms):
                 if within_ms is None:
                     raise error
                 return answers_by_partition
             await self._metadata.refresh()
             for topic_id, _ in questions:
-                if denial := self._metadata.access_error(self._metadata.topic_name_of(topic_id)):
-                    raise copy_error(denial, indefinite=error.indefinite)
+                if access_error := self._metadata.access_error(
+                    self._metadata.topic_name_of(topic_id)
+                ):
+                    raise copy_error(access_error, indefinite=error.indefinite)
 
     async def _call_leader(
         self,
         address: str,
-        questions: Sequence[QuestionT],
-        ask: CallLeader[QuestionT, AnswerT],
+        queries: Sequence[QuestionT],
+        send_queries: CallLeader[QuestionT, AnswerT],
         answers_by_partition: dict[PartitionId, AnswerT],
         total_timeout_ms: float,
     ) -> ClientError | None:
@@ -108,7 +110,7 @@ class LeaderRouter:
         timeout_ms = min(self._metadata.policy.request_timeout_ms, total_timeout_ms)
         connection = self._metadata.connections.to(address)
         try:
-            answers = await connection.watch.wait(ask(connection, questions, timeout_ms))
+            answers = await connection.watch.wait(send_queries(connection, queries, timeout_ms))
         except ClientError as error:
             if not error.retriable:
                 raise

@@ -38,7 +38,7 @@ from streamlog.model import status_details
 from streamlog.model.errors import DEADLINE_EXCEEDED, UNAUTHENTICATED, UNAVAILABLE, Reason
 
 _TokenAttempt = asyncio.Task[str | TransportError]
-"""A task that returns the value of the `authorization` metadata, or the error that prevents it."""
+"""A task that fetches a bearer token, and returns the `authorization` header or the fetch's error."""
 _CANCELLED_TEXT: Final = "the client cancelled the call"
 
 
@@ -55,21 +55,25 @@ class _TokenCache:
 
     def current_token_task(self) -> _TokenAttempt:
         """Return the task that provides the token, starting a new one if the token is due for renewal."""
-        attempt = self._token_task
-        if attempt is None or (attempt.done() and self._clock.monotonic_ms() >= self._renew_at_ms):
-            attempt = self._token_task = asyncio.get_running_loop().create_task(self._fetch_token())
-        return attempt
+        token_task = self._token_task
+        if token_task is None or (
+            token_task.done() and self._clock.monotonic_ms() >= self._renew_at_ms
+        ):
+            token_task = self._token_task = asyncio.get_running_loop().create_task(
+                self._fetch_token()
+            )
+        return token_task
 
     async def _fetch_token(self) -> str | TransportError:
-        begun_ms = self._clock.monotonic_ms()
+        started_at_ms = self._clock.monotonic_ms()
         try:
-            token, for_ms = await self._issue_token()
+            token, renew_after_ms = await self._issue_token()
         except TransportError as error:
             details = status_details.decode(error.details)
-            pause_ms = details.retry_after_ms if details else 0
-            self._renew_at_ms = self._clock.monotonic_ms() + pause_ms
+            retry_after_ms = details.retry_after_ms if details else 0
+            self._renew_at_ms = self._clock.monotonic_ms() + retry_after_ms
             return _as_not_sent_error(error)
-        self._renew_at_ms = begun_ms + for_ms
+        self._renew_at_ms = started_at_ms + renew_after_ms
         return f"Bearer {token}"
 
     def on_token_refused(self, attempt: _TokenAttempt) -> None:
@@ -87,26 +91,29 @@ class _TokenCache:
 
 
 def _as_not_sent_error(error: TransportError) -> NotSent:
-    """Copy an error as NotSent, without its traceback."""
-    kind = type(error) if isinstance(error, NotSent) else NotSent
-    return kind(error.code, error.message, error.details)
+    """Return a copy of a transport error as NotSent, which means that the request was never sent.
+
+    The copy has no traceback.
+    """
+    error_class = type(error) if isinstance(error, NotSent) else NotSent
+    return error_class(error.code, error.message, error.details)
 
 
-def _authorization_header(attempt: _TokenAttempt) -> str:
+def _authorization_header(token_task: _TokenAttempt) -> str:
     """Return the `authorization` header from a finished task that fetched a token.
 
     Raises NotSent if the task failed or was cancelled.
     """
-    if attempt.cancelled():
+    if token_task.cancelled():
         raise NotSent(CANCELLED, _CANCELLED_TEXT)
-    outcome = attempt.result()
-    if isinstance(outcome, TransportError):
-        raise _as_not_sent_error(outcome)
-    return outcome
+    header_or_error = token_task.result()
+    if isinstance(header_or_error, TransportError):
+        raise _as_not_sent_error(header_or_error)
+    return header_or_error
 
 
 class _AuthenticatedStream:
-    """A stream that opens once its token is available."""
+    """A gRPC stream that carries a bearer token, and opens only once that token has been fetched."""
 
     def __init__(self, channel: AuthorizingChannel, method: str, bearer: _TokenCache) -> None:
         self._channel = channel
@@ -197,23 +204,23 @@ class _AuthenticatedChannel:
             raise login_error(Reason.AUTHENTICATION_FAILED, message) from None
 
     async def _call(self, method: str, request: bytes, deadline_ms: float) -> bytes:
-        attempt = self._token_cache.current_token_task()
-        now_ms = self._clock.monotonic_ms
-        if not attempt.done():
-            await asyncio.wait([attempt], timeout=max(0, deadline_ms - now_ms()) / 1_000)
-        if not attempt.done():
+        token_task = self._token_cache.current_token_task()
+        read_clock_ms = self._clock.monotonic_ms
+        if not token_task.done():
+            await asyncio.wait([token_task], timeout=max(0, deadline_ms - read_clock_ms()) / 1_000)
+        if not token_task.done():
             if self._uses_session_tokens:
                 raise NotSent(DEADLINE_EXCEEDED, "the login was not answered in time")
             message = "the token function, or the token_file, has not given a token in time"
             raise login_error(Reason.AUTHENTICATION_UNAVAILABLE, message)
-        authorization = _authorization_header(attempt)
+        authorization = _authorization_header(token_task)
         try:
             return await self._channel.unary(
-                method, request, max(1, deadline_ms - now_ms()), authorization=authorization
+                method, request, max(1, deadline_ms - read_clock_ms()), authorization=authorization
             )
         except TransportError as error:
             if error.code == UNAUTHENTICATED:
-                self._token_cache.on_token_refused(attempt)
+                self._token_cache.on_token_refused(token_task)
             raise
 
     def stream(self, method: str) -> TransportStream:
@@ -252,5 +259,7 @@ class LoginConnector:
             return _AuthenticatedChannel(
                 channel, self._token_source, self._clock, has_sessions=False
             )
-        session = _TokenCache(partial(self._token_source.issue, channel, address), self._clock)
-        return _AuthenticatedChannel(channel, session, self._clock, has_sessions=True)
+        session_token_cache = _TokenCache(
+            partial(self._token_source.issue, channel, address), self._clock
+        )
+        return _AuthenticatedChannel(channel, session_token_cache, self._clock, has_sessions=True)

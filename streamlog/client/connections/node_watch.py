@@ -1,8 +1,8 @@
-"""Ends the waits for a node that is frozen or cut off, soon after the cluster has replaced it.
+"""Fails the calls to a node that is frozen or cut off, soon after the cluster has noticed it.
 
 Such a node breaks no connection, and gRPC's keepalive may need 70 s to notice it. Silence alone
 proves nothing either, because a stream may be idle or throttled. So the client pings a node that is
-silent while somebody waits for it. It gives the node up only if the ping gets no answer, *and*
+silent while a call waits for it. It fails the calls only if the ping gets no answer, *and*
 another node reports that it has lost contact too. A slow node therefore keeps its full timeouts.
 
 All of this runs on a timer. A response only sets `has_responded`, and a busy node is never pinged.
@@ -18,11 +18,17 @@ from streamlog.client.errors import ConnectionLost
 from streamlog.model.errors import UNAVAILABLE
 
 TICK_S: Final = 0.5
-"""The interval of the watch's timer. Silence is counted in ticks, so a blocked event loop counts once."""
-SILENT_TICKS: Final = 2
+"""The interval in seconds between two checks (ticks) of whether a node has responded.
+
+Silence is counted in ticks, so a blocked event loop counts as one tick however long it lasts.
+"""
+SILENT_TICKS_BEFORE_PING: Final = 2
 """A node is pinged after this many ticks without a response."""
 PING_PAUSE_TICKS: Final = 6
-"""The pause after a ping that was answered. It limits the load that idle clients cause."""
+"""The number of timer ticks for which a node is not pinged again after it has answered a ping.
+
+This limits the load that idle clients cause.
+"""
 
 ResultT = TypeVar("ResultT")
 
@@ -58,22 +64,22 @@ class FrozenNodeDetector:
         The error is retriable and indefinite. The node is not pinged for this wait while
         `is_waiting` returns False.
         """
-        limit = asyncio.timeout(None)
+        cancel_scope = asyncio.timeout(None)
         try:
-            async with limit:
-                self._waiting_calls[limit] = is_waiting
+            async with cancel_scope:
+                self._waiting_calls[cancel_scope] = is_waiting
                 if self._timer is None:
                     self._timer = asyncio.get_running_loop().call_later(TICK_S, self._tick)
                 return await work
         except TimeoutError:
-            if not limit.expired():
+            if not cancel_scope.expired():
                 raise
             message = f"{self._address} does not answer, and another node has lost contact with it"
             raise ConnectionLost(
                 message, code=UNAVAILABLE, retriable=True, indefinite=True
             ) from None
         finally:
-            self._waiting_calls.pop(limit, None)
+            self._waiting_calls.pop(cancel_scope, None)
             if not self._waiting_calls and self._check_task is not None:
                 self._check_task.cancel()
 
@@ -96,7 +102,7 @@ class FrozenNodeDetector:
         self._silent_ticks = self._silent_ticks + 1 if is_silent else 0
         self._ping_pause_ticks = max(0, self._ping_pause_ticks - 1)
         if (
-            self._silent_ticks >= SILENT_TICKS
+            self._silent_ticks >= SILENT_TICKS_BEFORE_PING
             and not self._ping_pause_ticks
             and self._check_task is None
         ):
@@ -108,9 +114,9 @@ class FrozenNodeDetector:
             self._ping_pause_ticks = PING_PAUSE_TICKS
         elif await self._is_reported_down() and self._silent_ticks and not self.has_responded:
             now_s = asyncio.get_running_loop().time()
-            for limit in self._waiting_calls:
-                if not limit.expired():
-                    limit.reschedule(now_s)
+            for cancel_scope in self._waiting_calls:
+                if not cancel_scope.expired():
+                    cancel_scope.reschedule(now_s)
 
     def _on_check_done(self, _: asyncio.Task[None]) -> None:
         self._check_task = None

@@ -1,4 +1,7 @@
-"""Looks up offsets by position or time, and records by offset, at each partition's leader."""
+"""Asks partition leaders for the earliest or latest offset, or the offset at a time.
+
+It also finds the first record at or after a given offset.
+"""
 
 from __future__ import annotations
 
@@ -36,34 +39,39 @@ class OffsetAtTime(NamedTuple):
 
 
 class RecordAtOffset(NamedTuple):
-    """The first record at or after an offset, with the bounds of its log."""
+    """The offset and timestamp of the first record at or after a requested offset.
+
+    It also has the start and end offsets of the record's partition.
+    """
 
     offset: int
-    """The record's offset. If there is no record, it is the requested offset or the end."""
+    """The record's offset, or without a record, the requested offset or the partition's end offset."""
     timestamp_ms: int | None
     """The record's timestamp, or None if there is no record."""
     start_offset: int
     end_offset: int
-    """The exclusive committed end as this leader knows it. A newer leader may be further ahead."""
+    """The partition's high watermark as this leader knows it. A newer leader may be further ahead."""
     held_by_transaction: bool = False
-    """Whether an open transaction keeps committed readers from the record."""
+    """Whether an unfinished transaction hides the record from read-committed consumers."""
     has_holes: bool = False
     held_at: int | None = None
-    """The offset at which an open transaction blocks committed readers, if there is one."""
+    """The offset at which an unfinished transaction blocks read-committed consumers, or None."""
 
 
 OffsetTarget = str | int
 """The target of an offset lookup: Unix milliseconds, "earliest" or "latest"."""
 
 
-def _to_offset_spec(position: OffsetTarget) -> tuple[OffsetSpec, int]:
-    if position == "earliest":
+def _to_offset_spec(offset_target: OffsetTarget) -> tuple[OffsetSpec, int]:
+    if offset_target == "earliest":
         return OFFSET_SPEC_EARLIEST, 0
-    if position == "latest":
+    if offset_target == "latest":
         return OFFSET_SPEC_LATEST, 0
-    if isinstance(position, int):
-        return OFFSET_SPEC_TIMESTAMP, position
-    raise ValueError(f"position is {position!r}; allowed are 'earliest', 'latest' and a time in ms")
+    if isinstance(offset_target, int):
+        return OFFSET_SPEC_TIMESTAMP, offset_target
+    raise ValueError(
+        f"position is {offset_target!r}; allowed are 'earliest', 'latest' and a time in ms"
+    )
 
 
 class OffsetLookup:
@@ -133,15 +141,15 @@ async def _list_offsets_at_leader(
 
 
 def _to_offset_at_time(answer: OffsetAnswer) -> OffsetAtTime:
-    stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
-    return OffsetAtTime(answer.offset, stamp_ms)
+    timestamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
+    return OffsetAtTime(answer.offset, timestamp_ms)
 
 
 def _to_record_at_offset(answer: OffsetAnswer) -> RecordAtOffset:
-    stamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
+    timestamp_ms = answer.timestamp_ms if answer.HasField("timestamp_ms") else None
     return RecordAtOffset(
         answer.offset,
-        stamp_ms,
+        timestamp_ms,
         answer.log_start_offset,
         answer.high_watermark,
         answer.held_by_transaction,

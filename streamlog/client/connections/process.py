@@ -28,15 +28,24 @@ from weakref import WeakSet
 from streamlog.client.errors import WrongUse
 
 SUSPEND_TIMEOUT_S: Final = 2.0
-"""How long a fork waits for calls to end."""
+"""How long the process waits for running gRPC calls to end before it forks."""
 END_TIMEOUT_S: Final = 0.5
-"""How long a fork then waits for gRPC to shut down. Other code may still be using it."""
+"""How long to wait for gRPC's threads to end after the channels have closed, as before a fork.
+
+The threads may never end, because other code may still be using gRPC.
+"""
 POLL_INTERVAL_S: Final = 0.001
 POLLS_BEFORE_GC: Final = 20
 POLLER_THREAD_NAME: Final = "_poll_wrapper"
 """A part of the name of the thread that gRPC's asyncio stack runs while it has work."""
 
-CORE_THREADS: Final = ("event_engine", "grpc_", "default-exec", "resolver-exec", "lifeguard")
+GRPC_THREAD_NAME_PREFIXES: Final = (
+    "event_engine",
+    "grpc_",
+    "default-exec",
+    "resolver-exec",
+    "lifeguard",
+)
 """The prefixes of the names of gRPC's core threads."""
 
 
@@ -79,7 +88,7 @@ class ForkGuard:
         self._is_forking = self._was_grpc_running = False
 
     def add(self, channel: SuspendableChannel) -> None:
-        """Register a new channel."""
+        """Register a new channel, so that it is suspended around forks, including one in progress."""
         with self._lock:
             self._channels.add(channel)
             if self._is_forking:
@@ -127,7 +136,7 @@ class ForkGuard:
                 channel.loop.call_soon_threadsafe(channel.resume)
 
     def after_fork_in_child(self) -> None:
-        """Forget the parent's channels."""
+        """Forget the parent's channels in the child process, and note whether the fork has broken gRPC."""
         self._is_grpc_broken = self._is_grpc_broken or self._was_grpc_running
         self._reset()
 
@@ -140,14 +149,16 @@ def refuse_greenlets() -> None:
     gevent = sys.modules.get("gevent.monkey")
     eventlet = sys.modules.get("eventlet.patcher")
     if gevent is not None and gevent.is_module_patched("threading"):
-        name = "gevent"
+        library_name = "gevent"
         remedy = "monkey.patch_all(thread=False) or a thread-based worker"
     elif eventlet is not None and eventlet.is_monkey_patched("thread"):
-        name = "eventlet"
+        library_name = "eventlet"
         remedy = "monkey_patch(thread=False) or a thread-based worker"
     else:
         return
-    raise WrongUse(f"{name} has replaced this process's threads, and gRPC needs them; use {remedy}")
+    raise WrongUse(
+        f"{library_name} has replaced this process's threads, and gRPC needs them; use {remedy}"
+    )
 
 
 def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -174,21 +185,21 @@ def wait_for_grpc_shutdown() -> None:
 
     They may never end, because other code in the process may use gRPC too.
     """
-    pause = threading.Event()
-    for look in range(round(END_TIMEOUT_S / POLL_INTERVAL_S)):
+    sleep_event = threading.Event()
+    for poll_index in range(round(END_TIMEOUT_S / POLL_INTERVAL_S)):
         if not _is_grpc_running():
             return
-        if look == POLLS_BEFORE_GC:
+        if poll_index == POLLS_BEFORE_GC:
             gc.collect()
-        pause.wait(POLL_INTERVAL_S)
+        sleep_event.wait(POLL_INTERVAL_S)
 
 
 def _is_grpc_running() -> bool:
     """Return whether gRPC is running, or is still shutting down in its core threads."""
     if any(POLLER_THREAD_NAME in thread.name for thread in threading.enumerate()):
         return True
-    for name in Path("/proc/self/task").glob("*/comm"):  # Linux only
+    for thread_name_path in Path("/proc/self/task").glob("*/comm"):  # Linux only
         with suppress(OSError):  # it has ended
-            if name.read_text().startswith(CORE_THREADS):
+            if thread_name_path.read_text().startswith(GRPC_THREAD_NAME_PREFIXES):
                 return True
     return False

@@ -53,7 +53,12 @@ def real_environment(client_id: str = "", tls: TlsFiles | None = None) -> Enviro
 def build_environment(
     client_id: str, security: Security | None, environment: Environment | None
 ) -> Environment:
-    """Build the environment for a client's arguments. Raises TypeError or ValueError."""
+    """Return the `Environment` (transport and clocks) of a client, with its TLS and login applied.
+
+    Without `environment`, real gRPC and the system's clocks are used. If `security` is None too, it is
+    read from environment variables. Raises TypeError or ValueError for invalid or conflicting
+    arguments.
+    """
     if security is None:
         if environment is not None:
             return environment

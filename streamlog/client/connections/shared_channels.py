@@ -6,7 +6,10 @@ from streamlog.client.transport import Connector, TransportChannel, TransportStr
 
 
 class _SharedChannelHandle:
-    """One object's handle on a shared channel. Closing the handle leaves the channel open."""
+    """A handle on a gRPC channel that a client's producers, consumers and other objects share.
+
+    Closing the handle leaves the channel open.
+    """
 
     def __init__(self, channel: TransportChannel) -> None:
         self._channel = channel
@@ -22,7 +25,10 @@ class _SharedChannelHandle:
 
 
 class SharedChannels:
-    """A connector whose channels stay open until it is closed."""
+    """Creates one channel per node address, and shares it among all objects of one `Client`.
+
+    The channels stay open until this object is closed.
+    """
 
     def __init__(self, connector: Connector) -> None:
         self._connector = connector

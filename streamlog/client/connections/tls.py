@@ -25,15 +25,17 @@ from streamlog.client.security import File
 from streamlog.model import key_types
 
 DIAGNOSIS_TIMEOUT_S: Final = 0.9
-_WRONG_NAME: Final = "use a name that the certificate has, or issue one that has this name"
-_REMEDIES: Final = {
+_HOSTNAME_MISMATCH_ADVICE: Final = (
+    "use a name that the certificate has, or issue one that has this name"
+)
+_ADVICE_BY_VERIFY_CODE: Final = {
     9: "compare the clocks",
     10: "renew it ('streamlog certs renew')",
-    62: _WRONG_NAME,
-    64: _WRONG_NAME,
+    62: _HOSTNAME_MISMATCH_ADVICE,
+    64: _HOSTNAME_MISMATCH_ADVICE,
 }
 """The advice for each of OpenSSL's X509_V_ERR numbers."""
-_CERTIFICATE: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)")
+_PEM_CERTIFICATE_PATTERN: Final = re.compile(rb"-----BEGIN CERTIFICATE-----([^-]*)")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +49,7 @@ class PemContents:
     @property
     def leaf(self) -> bytes | None:
         """The client's own certificate in DER, if it has one."""
-        match = _CERTIFICATE.search(self.cert or b"")
+        match = _PEM_CERTIFICATE_PATTERN.search(self.cert or b"")
         return base64.b64decode(match[1]) if match else None
 
     @property
@@ -136,19 +138,21 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
     """Return the TLS problem that prevents a connection, with advice, or "" if none is found."""
     try:
         async with asyncio.timeout(DIAGNOSIS_TIMEOUT_S):
-            certificate, is_greeted = await _probe_server(
+            certificate, was_client_accepted = await _probe_server(
                 address, tls.context if tls else _new_ssl_context()
             )
         if certificate and (problem := key_types.why_tls_key_is_unsupported(certificate)):
             return f"its certificate {problem}; give the server another certificate"
         if tls and tls.pem.key_problem:
             return f"the certificate in cert_file {tls.pem.key_problem}; give another cert_file"
-        if is_greeted:
+        if was_client_accepted:
             return ""
     except ssl.SSLCertVerificationError as error:
         if tls is None:
             return "the node uses TLS, but the client does not; give the cluster's CA as ca_file"
-        remedy = _REMEDIES.get(error.verify_code, "give the CA that signed it as ca_file")
+        remedy = _ADVICE_BY_VERIFY_CODE.get(
+            error.verify_code, "give the CA that signed it as ca_file"
+        )
         return f"its certificate is not trusted: {error.verify_message.rstrip('.')}; {remedy}"
     except ssl.SSLError as error:
         if tls and error.reason in {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}:

@@ -48,8 +48,7 @@ class Columns(NamedTuple):
     keys: BinaryColumn
     values: BinaryColumn
     header_offsets: bytes
-    """`length + 1` int32 values that say where each record's headers begin in the next two columns.
-    """
+    """`length + 1` int32 indexes of each record's first header in `header_names` and `header_values`."""
     header_names: BinaryColumn
     """The names of all headers. They are valid UTF-8 and never null."""
     header_values: BinaryColumn

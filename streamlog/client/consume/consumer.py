@@ -202,10 +202,10 @@ class Consumer(ConsumerGroupMethods):
             key_deserializer=key_deserializer,
             value_deserializer=value_deserializer,
         )
-        policies = PositionPolicies(no_position, below_start, above_end)
-        options = None
+        position_policies = PositionPolicies(no_position, below_start, above_end)
+        group_options = None
         if group is not None:
-            options = GroupOptions(
+            group_options = GroupOptions(
                 group,
                 checked_subscription(topics, pattern),
                 instance_id,
@@ -237,9 +237,9 @@ class Consumer(ConsumerGroupMethods):
         self._tracing = tracing_of(environment)
         self._group_name = group or ""
         self._loop_guard = LoopGuard("consumer")
-        lookup = self._offset_lookup = OffsetLookup(LeaderRouter(self._metadata))
+        offset_lookup = self._offset_lookup = OffsetLookup(LeaderRouter(self._metadata))
         self._start_resolver = StartOffsetResolver(
-            self._metadata, lookup, environment.clock, policies, on_reset
+            self._metadata, offset_lookup, environment.clock, position_policies, on_reset
         )
         self._fetcher = Fetcher(
             self._metadata,
@@ -249,12 +249,12 @@ class Consumer(ConsumerGroupMethods):
         self._start_resolver.fetcher = self._fetcher
         self._source = RecordSource(self._fetcher, key_deserializer, value_deserializer)
         self._group = None
-        if options is not None:
+        if group_options is not None:
             # This import is late because only consumer groups need it.
             from streamlog.client.groups.consumer_group import ConsumerGroup
 
             self._group = ConsumerGroup(
-                options,
+                group_options,
                 self._metadata,
                 self._fetcher,
                 self._start_resolver,
@@ -263,7 +263,10 @@ class Consumer(ConsumerGroupMethods):
         self._closed = self._closing = False
         self._transaction_watch = BlockedReadLogger(self._start_resolver, environment.clock)
         self._poll_ends_at_offset_gaps = False
-        """Whether a poll also ends at offsets without records. `prepare_bounded_read` sets this."""
+        """Whether a poll returns early, without records, after it has skipped offsets that have none.
+
+        `prepare_bounded_read` sets this.
+        """
 
     async def __aenter__(self) -> Self:
         self._check_and_end_iteration()
@@ -331,12 +334,12 @@ class Consumer(ConsumerGroupMethods):
             record = await consumer.getone(timeout_ms=1_000)
             ```
         """
-        lease = self.lease
-        if lease is not None:
+        membership_lease = self.lease
+        if membership_lease is not None:
             # Within a decoded batch, do what `async for` does. The record in hand is the last one
             # taken, so nothing else needs to be recorded.
             self._check_usable()
-            if asyncio.get_running_loop().time() < lease.until_s:
+            if asyncio.get_running_loop().time() < membership_lease.until_s:
                 record = self._source.next_in_iteration()
                 if record is not None:
                     return record
@@ -431,14 +434,14 @@ class Consumer(ConsumerGroupMethods):
         while True:
             records = await self.next_records()
             assert records is not None
-            lease = self.lease
-            if lease is None:
+            membership_lease = self.lease
+            if membership_lease is None:
                 for record in records:
                     yield record
                 continue
-            now_s = asyncio.get_running_loop().time
+            read_clock_s = asyncio.get_running_loop().time
             for record in records:
-                if now_s() >= lease.until_s:
+                if read_clock_s() >= membership_lease.until_s:
                     # The session has lapsed, so another member may own the partition.
                     self.take_back(record)
                     break
@@ -472,35 +475,45 @@ class Consumer(ConsumerGroupMethods):
         """
         while True:
             await self._prepare_to_read()
-            gate = self._source.gate
-            state_and_batch = self._fetcher.peek_batch() if gate is None or gate.is_open() else None
+            delivery_gate = self._source.gate
+            state_and_batch = (
+                self._fetcher.peek_batch()
+                if delivery_gate is None or delivery_gate.is_open()
+                else None
+            )
             if state_and_batch is None:
                 self._check_assigned()
                 await self._fetcher.wait_for_arrival()
                 continue
-            state, batch = state_and_batch
-            assert state.position is not None
-            stored_batch = StoredBatch(state.topic, state.partition, state.position, batch)
+            fetch_state, batch = state_and_batch
+            assert fetch_state.position is not None
+            stored_batch = StoredBatch(
+                fetch_state.topic, fetch_state.partition, fetch_state.position, batch
+            )
             self._fetcher.advance_past_batch()
-            if gate is not None:
-                gate.on_records_returned(TopicPartition(state.topic, state.partition))
+            if delivery_gate is not None:
+                delivery_gate.on_records_returned(
+                    TopicPartition(fetch_state.topic, fetch_state.partition)
+                )
             yield stored_batch
 
     async def _next_batch(
-        self, timeout_ms: Milliseconds | None, limit: int | None
+        self, timeout_ms: Milliseconds | None, max_records: int | None
     ) -> ConsumerBatch | None:
         """Return the next batch, or None if none arrived within the timeout."""
-        return await self._wait_for_records(timeout_ms, partial(self._source.take_batch, limit))
+        return await self._wait_for_records(
+            timeout_ms, partial(self._source.take_batch, max_records)
+        )
 
     async def _wait_for_records(
-        self, timeout_ms: Milliseconds | None, take: Callable[[], TakenT | None]
+        self, timeout_ms: Milliseconds | None, take_records: Callable[[], TakenT | None]
     ) -> TakenT | None:
-        """Call `take` now and whenever data arrives, until it returns records. Return None on timeout."""
+        """Call `take_records` now and whenever data arrives, until it returns records. Return None on timeout."""
         timeout_ms = as_ms(timeout_ms)
         if timeout_ms is not None and not isinstance(timeout_ms, _NUMBER_TYPES):
             check_range("timeout_ms", timeout_ms, -inf, inf, none=True)
         await self._prepare_to_read()
-        records = take()
+        records = take_records()
         if records is not None or timeout_ms == 0:
             return records
         if timeout_ms is None:
@@ -515,7 +528,7 @@ class Consumer(ConsumerGroupMethods):
                         break
                     await self._fetcher.wait_for_arrival()
                     await self._prepare_to_read()
-                    records = take()
+                    records = take_records()
         except TimeoutError:
             pass  # No record arrived.
         finally:

@@ -197,8 +197,8 @@ def _has_no_headers(serialized_records: bytes, records: Sequence[Record]) -> boo
     """
     if len(records) > 26 * 128:
         return False
-    is_a_delta = len(records) > 26 and records[26].offset_delta == 26
-    return serialized_records.count(b"\x1a") == (1 if is_a_delta else 0)
+    has_offset_delta_26 = len(records) > 26 and records[26].offset_delta == 26
+    return serialized_records.count(b"\x1a") == (1 if has_offset_delta_26 else 0)
 
 
 def _headers_from_proto(record: Record) -> Headers:

@@ -1,7 +1,8 @@
-"""The Fetch stream to one node, which sends positions and credit and receives batches.
+"""The gRPC Fetch stream to one node, which requests partitions and receives their batches.
 
-The node pushes batches as they commit, within the credit. Credit is returned as the application
-takes the batches. So at most `credit_bytes` plus one response per leader wait in the client.
+Credit is the number of bytes that the client allows the node to send. The node pushes batches as
+they commit, within the credit. Credit is returned as the application takes the batches. So at most
+`credit_bytes` plus one response per leader wait in the client.
 
 Invariant: the credit granted on a call, minus the bytes received on it, is what the node may still
 send. A response returns its bytes once, when it is taken or dropped.
@@ -75,7 +76,10 @@ class PartitionFetchState:
     session_epoch: int = 0
     stream: FetchStream | None = None
     follower_address: str = ""
-    """The follower that the leader redirected to. Any error there clears it."""
+    """The address of the follower that the leader told the consumer to read from, or "".
+
+    Any error from that follower clears it.
+    """
     paused: bool = False
     blocked: asyncio.TimerHandle | None = None
     corrupt_count: int = 0
@@ -83,8 +87,9 @@ class PartitionFetchState:
     """The leader's ongoing refusal to serve the partition. A successful fetch clears it."""
     has_warned: bool = False
     damaged_since_ms: float | None = None
-    """When the leader first reported damaged bytes at this position, or when that was last raised
-    to the application.
+    """When the leader first reported corrupt data at this position, in monotonic milliseconds.
+
+    It moves to the current time whenever the corruption is reported to the application.
     """
 
 
@@ -158,23 +163,23 @@ class FetchStream:
 
     def add(self, state: PartitionFetchState) -> None:
         """Ask the node for a partition from its `fetch_offset`, replacing any earlier request for it."""
-        key = (state.topic_id, state.partition)
+        partition_id = (state.topic_id, state.partition)
         self._last_session_epoch += 1
         state.session_epoch = self._last_session_epoch
         state.stream = self
-        self._states[key] = state
-        self._unsent_additions[key] = None
-        self._unsent_removals.pop(key, None)
+        self._states[partition_id] = state
+        self._unsent_additions[partition_id] = None
+        self._unsent_removals.pop(partition_id, None)
         self._sender_wakeup.set()
 
     def remove(self, state: PartitionFetchState) -> None:
         """Stop fetching a partition."""
-        key = (state.topic_id, state.partition)
-        if self._states.get(key) is state:
-            del self._states[key]
+        partition_id = (state.topic_id, state.partition)
+        if self._states.get(partition_id) is state:
+            del self._states[partition_id]
             state.stream = None
-            self._unsent_additions.pop(key, None)
-            self._unsent_removals[key] = None
+            self._unsent_additions.pop(partition_id, None)
+            self._unsent_removals[partition_id] = None
             self._sender_wakeup.set()
 
     async def close(self) -> None:
@@ -226,8 +231,8 @@ class FetchStream:
         request = FetchRequest(credit_bytes=credit_bytes)
         for topic_id, partition in removed_partitions:
             request.removals.append(FetchRemoval(topic_id=topic_id, partition=partition))
-        for key in added_partitions:
-            state = self._states[key]
+        for partition_id in added_partitions:
+            state = self._states[partition_id]
             request.partitions.append(
                 FetchPartition(
                     topic_id=state.topic_id,
@@ -251,8 +256,8 @@ class FetchStream:
         self._on_call_lost(call, end_error)
 
     def _on_response(self, call: FetchCall, response: FetchResponse, size_bytes: int) -> None:
-        key = (response.topic_id, response.partition)
-        state = self._states.get(key)
+        partition_id = (response.topic_id, response.partition)
+        state = self._states.get(partition_id)
         is_redirect = bool(response.follower_address)  # A redirect applies to any position.
         if (
             call.is_lost
@@ -262,8 +267,8 @@ class FetchStream:
             call.return_credit(size_bytes)
             return
         if response.HasField("error"):
-            del self._states[key]  # the node dropped it
-            self._unsent_additions.pop(key, None)
+            del self._states[partition_id]  # the node dropped it
+            self._unsent_additions.pop(partition_id, None)
             state.stream = None
         self._listener.on_response(call, state, response, size_bytes)
 

@@ -49,11 +49,14 @@ from streamlog.v1.log_service_pb2 import FetchResponse
 REROUTE_MS_FIRST: Final = 20
 REROUTE_MS_MAX: Final = 1_000
 WARN_AFTER_MS: Final = 3_000
-DENIED_PAUSE_MS: Final = 2_000
-"""The pause before a denied request is repeated."""
+ACCESS_DENIED_RETRY_MS: Final = 2_000
+"""How long to wait before retrying a request that failed with a login or permission error."""
 
 OnOutOfRange = Callable[[PartitionFetchState, OffsetOutOfRange], None]
-"""Handles a position that is outside the log, by calling `seek`, `remove` or `fail_partition`."""
+"""A callback for a fetch offset that is outside its partition's log.
+
+It must call the fetcher's `seek`, `remove` or `fail_partition`.
+"""
 
 
 @dataclass(slots=True)
@@ -92,11 +95,12 @@ class Fetcher:
         self._deleted_partitions: dict[PartitionFetchState, TopicUnknown] = {}
         """The partitions whose topic was deleted, with the error that reported it."""
         self._access_errors_by_topic: dict[str, tuple[float, ClientError]] = {}
-        """The last denial that was raised to the application for each topic, with its time."""
+        """For each topic, the time of the last login or permission error reported, and that error."""
         self._fatal_error: ClientError | None = None
         self.is_assigned_by_group = False
-        """Whether a consumer group assigns the partitions. A partition that its leader does not
-        know is then either new or about to be revoked, so the fetch is retried.
+        """Whether a consumer group assigns the partitions, in which case TopicUnknown is retried.
+
+        A partition that its leader does not know is then either new or about to be revoked.
         """
         self.has_skipped_offsets = False
         """Whether a position has advanced without returning a record. The consumer clears this flag."""
@@ -252,8 +256,11 @@ class Fetcher:
         While the denial lasts, the error is repeated at most once per `total_timeout_ms`.
         """
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        denial = self._access_errors_by_topic.get(topic)
-        if denial is None or now_ms - denial[0] >= self._metadata.policy.total_timeout_ms:
+        last_time_and_error = self._access_errors_by_topic.get(topic)
+        if (
+            last_time_and_error is None
+            or now_ms - last_time_and_error[0] >= self._metadata.policy.total_timeout_ms
+        ):
             self.clear_access_error(topic)
             error = copy_error(with_topic_name(error, topic))
             self._access_errors_by_topic[topic] = now_ms, error
@@ -261,9 +268,9 @@ class Fetcher:
 
     def clear_access_error(self, topic: str) -> None:
         """Discard a topic's queued permission error, because access is back or the assignment changed."""
-        denial = self._access_errors_by_topic.pop(topic, None)
-        if denial is not None and denial[1] in self._errors:
-            self._errors.remove(denial[1])
+        last_time_and_error = self._access_errors_by_topic.pop(topic, None)
+        if last_time_and_error is not None and last_time_and_error[1] in self._errors:
+            self._errors.remove(last_time_and_error[1])
 
     async def wait_for_arrival(self) -> None:
         """Wait for a response or an error. Call it after `peek_batch` has returned None."""
@@ -308,10 +315,10 @@ class Fetcher:
             stream = self._streams[address] = FetchStream(connection, self, self._policy)
         stream.add(state)
 
-    def _schedule_fetch_retry(self, state: PartitionFetchState, at_least_ms: float = 0) -> None:
+    def _schedule_fetch_retry(self, state: PartitionFetchState, min_delay_ms: float = 0) -> None:
         self._cancel_retry(state)
         self._metadata.request_refresh()
-        wait_ms = max(state.backoff.next_delay_ms(), at_least_ms)
+        wait_ms = max(state.backoff.next_delay_ms(), min_delay_ms)
         loop = asyncio.get_running_loop()
         state.blocked = loop.call_later(wait_ms / 1_000, self._fetch_from_leader, state)
 
@@ -321,10 +328,12 @@ class Fetcher:
         Such a partition has no stream to a leader, which would otherwise report the error.
         """
         for state in self._states.values():
-            if state.blocked is not None and (denial := self._metadata.access_error(state.topic)):
-                self.denied(state.topic, denial)
+            if state.blocked is not None and (
+                access_error := self._metadata.access_error(state.topic)
+            ):
+                self.denied(state.topic, access_error)
 
-    # FetchOwner.
+    # FetchStreamListener.
 
     def on_response(
         self, call: FetchCall, state: PartitionFetchState, response: FetchResponse, size_bytes: int
@@ -368,7 +377,7 @@ class Fetcher:
             self._on_damaged_data(state, error)
         elif is_access_error(error):
             self.denied(state.topic, error)
-            self._schedule_fetch_retry(state, DENIED_PAUSE_MS)
+            self._schedule_fetch_retry(state, ACCESS_DENIED_RETRY_MS)
         elif error.retriable or (self.is_assigned_by_group and isinstance(error, TopicUnknown)):
             self._warn_if_error_persists(state, error)
             self._schedule_fetch_retry(state, error.retry_after_ms)

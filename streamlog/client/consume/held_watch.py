@@ -1,4 +1,4 @@
-"""Warns when a read up to end offsets makes no progress because of an open transaction."""
+"""Logs a warning when an unfinished transaction blocks a consumer that reads to fixed end offsets."""
 
 from __future__ import annotations
 

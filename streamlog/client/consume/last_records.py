@@ -15,18 +15,21 @@ from streamlog.client.records import ConsumerRecord, TopicPartition
 
 POLL_MS: Final = 500
 RECORDS_PER_POLL: Final = 5_000
-STEP_OFFSETS: Final = 1_000
-"""How many offsets the search first goes further back, if gaps have left it short of records."""
+FIRST_LOOKBACK_OFFSET_COUNT: Final = 1_000
+"""How many offsets further back the search goes when its first range had too few records.
+
+The number doubles with each further attempt.
+"""
 
 Bounds = Mapping[TopicPartition, tuple[int, int]]
-"""The start and the exclusive end of each partition."""
+"""The start offset and the exclusive end offset of each partition."""
 
 
 class BoundedReading:
-    """Limits a consumer's reading to an end offset per partition.
+    """Stops a consumer at a given end offset in each partition.
 
-    Invariant: no record at or after its partition's end passes, and a partition that has reached
-    its end is not read further.
+    Invariant: no record at or after its partition's end offset is returned, and a partition that has
+    reached its end offset is not read further.
     """
 
     def __init__(self, consumer: Consumer, ends: Mapping[TopicPartition, int]) -> None:
@@ -49,27 +52,29 @@ class BoundedReading:
         self, topic_partition: TopicPartition, records: list[ConsumerRecord]
     ) -> list[ConsumerRecord]:
         """Return the records that are before their partition's end."""
-        end = self._end_offsets[topic_partition]
-        return [record for record in records if record.offset < end]
+        end_offset = self._end_offsets[topic_partition]
+        return [record for record in records if record.offset < end_offset]
 
 
 async def find_last_records_start(
     consumer: Consumer, bounds: Bounds, count: int
 ) -> dict[TopicPartition, int]:
-    """Return the offset of each partition's last `count` records, or its start if it has fewer.
+    """Return the offset at which the last `count` records of each partition begin.
 
-    This changes the consumer's assignment and positions. Raises ClientError.
+    `bounds` gives the start and end offsets to search between. For a partition with fewer records, the
+    result is its start offset. This changes the consumer's assignment and positions. Raises
+    ClientError.
     """
     start_offsets = {
         topic_partition: end_offset for topic_partition, (_, end_offset) in bounds.items()
     }
     missing_counts = dict.fromkeys(bounds, count)
-    step_offsets = 0
-    while ranges := {
+    lookback_offset_count = 0
+    while ranges_to_scan := {
         topic_partition: (
             max(
                 bounds[topic_partition][0],
-                start_offsets[topic_partition] - max(missing_count, step_offsets),
+                start_offsets[topic_partition] - max(missing_count, lookback_offset_count),
             ),
             start_offsets[topic_partition],
         )
@@ -77,15 +82,15 @@ async def find_last_records_start(
         if missing_count and start_offsets[topic_partition] > bounds[topic_partition][0]
     }:
         for topic_partition, (record_count, offsets) in (
-            await _count_records(consumer, ranges, missing_counts)
+            await _count_records(consumer, ranges_to_scan, missing_counts)
         ).items():
             start_offsets[topic_partition] = (
                 offsets[0]
                 if record_count > missing_counts[topic_partition]
-                else ranges[topic_partition][0]
+                else ranges_to_scan[topic_partition][0]
             )
             missing_counts[topic_partition] = max(0, missing_counts[topic_partition] - record_count)
-        step_offsets = step_offsets * 2 or STEP_OFFSETS
+        lookback_offset_count = lookback_offset_count * 2 or FIRST_LOOKBACK_OFFSET_COUNT
     return start_offsets
 
 

@@ -22,7 +22,7 @@ from streamlog.client.connections.offset_lookup import (
     RecordAtOffset,
 )
 from streamlog.client.consume.fetch_stream import PartitionFetchState
-from streamlog.client.consume.fetcher import DENIED_PAUSE_MS, Fetcher
+from streamlog.client.consume.fetcher import ACCESS_DENIED_RETRY_MS, Fetcher
 from streamlog.client.consume.starting import (
     GroupStart,
     PositionPolicies,
@@ -46,15 +46,15 @@ class StartOffsetResolver:
     fetch_committed: (
         Callable[[Sequence[TopicPartition]], Awaitable[Mapping[TopicPartition, GroupStart]]] | None
     )
-    """A function that returns the committed starts of partitions.
+    """A function that fetches the offsets that the consumer group has committed for partitions.
 
     It is set only if the consumer commits to a consumer group without being a member.
     """
     keep: Callable[[Mapping[TopicPartition, int]], Awaitable[None]] | None
-    """A function that commits the offsets that a policy chose, before they are read.
+    """A function that commits the start offsets that a reset policy such as "latest" has chosen.
 
-    It is set if there is a consumer group. Without that commit, a later owner would apply the policy
-    again, and skip the records in between.
+    It is set if there is a consumer group, and is called before the partitions are read. Without that
+    commit, a later owner of a partition would apply the policy again, and skip the records in between.
     """
     on_start_resolved: Callable[[TopicPartition, int], None] | None
     """A callback that receives a partition's start offset, also after a policy has reset it."""
@@ -83,14 +83,13 @@ class StartOffsetResolver:
         self._paused: dict[TopicPartition, None] = {}
         """The partitions that the application has paused."""
         self._paused_by_group: dict[TopicPartition, None] = {}
-        """The partitions that the consumer group holds back, because they are arriving or leaving.
-        """
+        """The partitions that are paused because the consumer group is still assigning or revoking them."""
         self._permission_retry_timer: asyncio.TimerHandle | None = None
-        """The timer for the next attempt, while all partitions without a start were recently denied."""
+        """The timer that allows the next lookup of start offsets, after one was denied permission."""
         self._is_metadata_stale = False
         """Whether a topic was deleted, so that its cached metadata is stale."""
         self.start_lookup_needed = asyncio.Event()
-        """An event that is set when a partition may need a start offset, which a member then looks up."""
+        """An event that tells the consumer group member to look up start offsets for waiting partitions."""
         self.fetch_committed = self.keep = None
         self.on_start_resolved = self.on_partition_removed = None
 
@@ -167,11 +166,11 @@ class StartOffsetResolver:
         self._paused_by_group[topic_partition] = None
 
     def _to_start_position(self, start: GroupStart) -> StartPosition:
-        """Convert the start that a consumer group has for a partition to a `StartPosition`.
+        """Convert the start that a consumer group reports for a partition to a `StartPosition`.
 
-        Return the placeholder "committed" if the `no_position` policy must decide. That is so if the
-        group has no start. It is also so for a partition younger than the group if the policy is
-        "error".
+        `start` is a committed offset, None if the group has none, or "earliest" for a partition that was
+        created after the group. Return the placeholder "committed" if the `no_position` policy must decide.
+        It decides for None, and also for "earliest" if the policy is "error".
         """
         if start is None or (start == "earliest" and self._policies.no_position == "error"):
             return "committed"
@@ -282,23 +281,23 @@ class StartOffsetResolver:
         try:
             await self.place()
         except PermissionDenied:
-            for name in dict.fromkeys(
+            for topic_name in dict.fromkeys(
                 topic_partition.topic for topic_partition in self._unresolved_starts
             ):
                 try:
-                    topic_id = (await self._metadata.topic(name)).topic_id
+                    topic_id = (await self._metadata.topic(topic_name)).topic_id
                     await self.place(
                         {
                             topic_partition: topic_id
                             for topic_partition in self._unresolved_starts
-                            if topic_partition.topic == name
+                            if topic_partition.topic == topic_name
                         }
                     )
                 except PermissionDenied as error:
-                    self.fetcher.denied(name, error)
+                    self.fetcher.denied(topic_name, error)
             loop = asyncio.get_running_loop()
             self._permission_retry_timer = loop.call_later(
-                DENIED_PAUSE_MS / 1_000, self._allow_permission_retry
+                ACCESS_DENIED_RETRY_MS / 1_000, self._allow_permission_retry
             )
 
     def _allow_permission_retry(self) -> None:
@@ -354,10 +353,10 @@ class StartOffsetResolver:
     async def _commit_chosen_starts(
         self, start: StartPosition, offsets: Mapping[TopicPartition, int]
     ) -> None:
-        """Commit the start offsets that a policy such as "latest" chose, for later owners to reuse.
+        """Commit the start offsets that a reset policy such as "latest" chose to the consumer group.
 
-        Applying "earliest" again skips no records, so its offsets are committed only to replace an offset
-        that was out of range.
+        A later owner of the partitions then reuses them. Applying "earliest" again skips no records, so its
+        offsets are committed only to replace an offset that was out of range.
         """
         offsets_to_commit = {
             topic_partition: offset
@@ -409,16 +408,18 @@ class StartOffsetResolver:
 
         Raises TopicUnknown, ValueError or ConnectionLost.
         """
-        ids = await self._metadata.partition_ids(partitions)
-        lookup_results = await self._offset_lookup.find_offsets(list(ids.values()), position)
-        return dict(zip(ids, lookup_results, strict=True))
+        partition_ids = await self._metadata.partition_ids(partitions)
+        lookup_results = await self._offset_lookup.find_offsets(
+            list(partition_ids.values()), position
+        )
+        return dict(zip(partition_ids, lookup_results, strict=True))
 
     async def records_at(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
     ) -> dict[TopicPartition, RecordAtOffset]:
         """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
-        ids = await self._metadata.partition_ids(list(offsets))
-        return await self._offset_lookup.records_at(ids, offsets, timeout_ms)
+        partition_ids = await self._metadata.partition_ids(list(offsets))
+        return await self._offset_lookup.records_at(partition_ids, offsets, timeout_ms)
 
     def on_out_of_range(self, state: PartitionFetchState, error: OffsetOutOfRange) -> None:
         """Handle an OffsetOutOfRange from a fetch, as the `below_start` or `above_end` policy says."""

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from streamlog.client.consume.schema_wait import SchemaPrefetcher
 
 CORRUPT_RETRIES_MAX: Final = 3
-"""How often a batch that fails its checksum is fetched again before that becomes an error."""
+"""How many times a batch that fails its checksum is fetched again before an error is raised."""
 
 Deserializer = Callable[[bytes], Any]
 """Converts bytes to a key or value. It is not called for None."""
@@ -51,7 +51,11 @@ class DeliveryGate(Protocol):
         ...
 
     def on_iteration_ended(self, topic_partition: TopicPartition, in_hand_from: int) -> None:
-        """Note that the application stopped iterating over a batch at the offset `in_hand_from`."""
+        """Note that an iteration over a batch of this partition has ended.
+
+        `in_hand_from` is the offset of the last record that the application took, which it may still be
+        processing.
+        """
         ...
 
 
@@ -59,7 +63,10 @@ class RecordSource:
     """Takes batches from the fetcher and decodes them when the application asks for records."""
 
     gate: DeliveryGate | None = None
-    """The gate of a consumer with a consumer group. It is set once, before anything is taken."""
+    """The object through which a consumer group holds back records and sees which were returned.
+
+    It is None without a consumer group. It is set once, before any record is read.
+    """
     skips_deserialization = False
     """Whether keys and values are returned as bytes, for a caller that calls `deserialize` itself.
     """
@@ -76,13 +83,15 @@ class RecordSource:
         self._value_deserializer = value_deserializer
         self._has_deserializer = key_deserializer is not None or value_deserializer is not None
         self._schema_prefetcher: SchemaPrefetcher | None = None
-        of_key = getattr(key_deserializer, "_schema_deserializer", None)
-        of_value = getattr(value_deserializer, "_schema_deserializer", None)
-        if of_key or of_value:
+        key_schema_deserializer = getattr(key_deserializer, "_schema_deserializer", None)
+        value_schema_deserializer = getattr(value_deserializer, "_schema_deserializer", None)
+        if key_schema_deserializer or value_schema_deserializer:
             # This import is late because only the schema registry's deserializers need it.
             from streamlog.client.consume import schema_wait
 
-            self._schema_prefetcher = schema_wait.SchemaPrefetcher(of_key, of_value, fetcher.wake)
+            self._schema_prefetcher = schema_wait.SchemaPrefetcher(
+                key_schema_deserializer, value_schema_deserializer, fetcher.wake
+            )
         self._leftover_batch: ConsumerBatch | None = None
         """The records of a decoded batch that were not taken yet. They are not deserialized."""
         self._batch_and_iterator: tuple[ConsumerBatch, Iterator[ConsumerRecord]] | None = None
@@ -103,7 +112,8 @@ class RecordSource:
     def iterate(self) -> Iterator[ConsumerRecord] | None:
         """Return an iterator over the next batch's records, or None if no batch has arrived.
 
-        The next read from this source ends the iterator, and returns the records that were left in it.
+        The next read from this source ends the iterator. That read returns the records that the caller did
+        not take from the iterator.
         """
         raw_batch, batch = self._take_raw_and_deserialized(None)
         if raw_batch is None or batch is None:
@@ -191,21 +201,21 @@ class RecordSource:
             self._leftover_batch = None
 
     def _take_raw_and_deserialized(
-        self, limit: int | None
+        self, max_records: int | None
     ) -> tuple[ConsumerBatch | None, ConsumerBatch | None]:
         """Return the next batch twice: with keys and values as bytes, and deserialized.
 
         The deserialized batch ends before the first record that fails. Both are None if nothing is ready.
         """
         self.end_iteration()
-        gate = self.gate
-        if gate is not None and not gate.is_open():
+        delivery_gate = self.gate
+        if delivery_gate is not None and not delivery_gate.is_open():
             return None, None
         batch = self._next_decoded_batch()
         if batch is None:
             return None, None
-        if limit is not None and len(batch.records) > limit:
-            batch = self._take_first_records(batch, limit)
+        if max_records is not None and len(batch.records) > max_records:
+            batch = self._take_first_records(batch, max_records)
         if (
             self._schema_prefetcher is not None
             and not (
@@ -218,20 +228,24 @@ class RecordSource:
             if self.skips_deserialization or not self._has_deserializer
             else self._deserialize_batch(batch)
         )
-        if gate is not None:
-            gate.on_records_returned(TopicPartition(batch.topic, batch.partition))
+        if delivery_gate is not None:
+            delivery_gate.on_records_returned(TopicPartition(batch.topic, batch.partition))
         return batch, deserialized_batch
 
     def _take_records_with_schemas(
-        self, batch: ConsumerBatch, schemas: SchemaPrefetcher
+        self, batch: ConsumerBatch, schema_prefetcher: SchemaPrefetcher
     ) -> ConsumerBatch:
         """Return a batch's leading records whose schemas are cached. Keep the rest for a later read."""
         try:
-            count = schemas.ready(batch.records)
+            ready_record_count = schema_prefetcher.ready(batch.records)
         except BaseException:
             self._keep_for_next_read(batch)
             raise
-        return batch if count == len(batch.records) else self._take_first_records(batch, count)
+        return (
+            batch
+            if ready_record_count == len(batch.records)
+            else self._take_first_records(batch, ready_record_count)
+        )
 
     def _next_decoded_batch(self) -> ConsumerBatch | None:
         if self._leftover_batch is not None:
@@ -284,11 +298,11 @@ class RecordSource:
     def deserialize(self, record: ConsumerRecord) -> ConsumerRecord:
         """Apply the deserializers to a record. Raises RecordUndecodable."""
         topic, partition, offset, timestamp_ms, key, value, headers = record
-        part = "key"
+        field_name = "key"
         try:
             if key is not None and self._key_deserializer is not None:
                 key = self._key_deserializer(key)
-            part = "value"
+            field_name = "value"
             if value is not None and self._value_deserializer is not None:
                 value = self._value_deserializer(value)
         except Exception as error:
@@ -297,7 +311,7 @@ class RecordSource:
                 remedy = f"seek to {offset + 1} to skip it. {error}"
             elif isinstance(error, WrongUse):
                 remedy = error.message  # The record is not at fault, so skipping it does not help.
-            raise RecordUndecodable(topic, partition, offset, part, remedy) from error
+            raise RecordUndecodable(topic, partition, offset, field_name, remedy) from error
         fields = (topic, partition, offset, timestamp_ms, key, value, headers)
         return tuple.__new__(ConsumerRecord, fields)
 

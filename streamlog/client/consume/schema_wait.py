@@ -48,8 +48,8 @@ class SchemaPrefetcher:
         """
         deserializers_by_part = {"key": of_key, "value": of_value}
         self._deserializers = [
-            (attrgetter(name), deserializer)
-            for name, deserializer in deserializers_by_part.items()
+            (attrgetter(field_name), deserializer)
+            for field_name, deserializer in deserializers_by_part.items()
             if deserializer
         ]
         self._wake_reader = wake
@@ -58,20 +58,27 @@ class SchemaPrefetcher:
         )
         self._is_fetching = False
         self._last_schema_header = b""
-        """The header whose schema was fetched last."""
+        """The leading bytes of a key or value that hold the id of the schema that was fetched last."""
         self._last_fetch_error: ClientError | None = None
 
     def ready(self, records: Sequence[ConsumerRecord]) -> int:
-        """Count the leading records whose schemas are cached. If none are, fetch the missing schema.
+        """Return how many of the first records can be deserialized, because their schemas are cached.
 
-        If the previous fetch of that same schema failed, raise its ClientError once instead.
+        If the very first record lacks a schema, start fetching that schema and return 0. If the previous
+        fetch of that same schema failed, raise its ClientError once instead.
         """
         ready_count = len(records)
-        for part_of, deserializer in self._deserializers:
-            headers = [(part_of(record) or b"")[:HEADER_BYTES] for record in records[:ready_count]]
+        for get_key_or_value, deserializer in self._deserializers:
+            schema_headers = [
+                (get_key_or_value(record) or b"")[:HEADER_BYTES] for record in records[:ready_count]
+            ]
             # The headers are checked in the order of their first use.
-            uncached_header = next(filter(deserializer._lacks_schema, dict.fromkeys(headers)), None)
-            if uncached_header is not None and not (ready_count := headers.index(uncached_header)):
+            uncached_header = next(
+                filter(deserializer._lacks_schema, dict.fromkeys(schema_headers)), None
+            )
+            if uncached_header is not None and not (
+                ready_count := schema_headers.index(uncached_header)
+            ):
                 self._start_fetch(deserializer, uncached_header, records[0])
                 break
         return ready_count
@@ -81,28 +88,31 @@ class SchemaPrefetcher:
         await self._tasks.close()
 
     def _start_fetch(
-        self, deserializer: SchemaFetchingDeserializer, header: bytes, first_record: ConsumerRecord
+        self,
+        deserializer: SchemaFetchingDeserializer,
+        schema_header: bytes,
+        first_record: ConsumerRecord,
     ) -> None:
         error = self._last_fetch_error
         self._last_fetch_error = None
-        if error is not None and header == self._last_schema_header:
+        if error is not None and schema_header == self._last_schema_header:
             error.add_note(
                 f"needed for {first_record.topic}/{first_record.partition} at offset {first_record.offset}"
             )
             raise error
         if not self._is_fetching:
             self._is_fetching = True
-            self._last_schema_header = header
-            self._tasks.start(self._fetch(deserializer, header))
+            self._last_schema_header = schema_header
+            self._tasks.start(self._fetch(deserializer, schema_header))
 
-    async def _fetch(self, deserializer: SchemaFetchingDeserializer, header: bytes) -> None:
+    async def _fetch(self, deserializer: SchemaFetchingDeserializer, schema_header: bytes) -> None:
         failure = None
         try:
-            await deserializer._fetch_schema(header)
+            await deserializer._fetch_schema(schema_header)
         except ClientError as error:
             if error.retriable:
-                values = {"schema_id": int.from_bytes(header), "error": str(error)}
-                LOG.warning("schema_fetch_failed", extra=values)
+                log_fields = {"schema_id": int.from_bytes(schema_header), "error": str(error)}
+                LOG.warning("schema_fetch_failed", extra=log_fields)
                 await asyncio.sleep(RETRY_S)
             else:
                 failure = error

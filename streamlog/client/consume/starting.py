@@ -14,13 +14,18 @@ from typing import Literal
 from streamlog.client.arguments import checked_time_ms
 
 ResetPolicy = Literal["earliest", "latest", "error"] | timedelta | datetime
-"""Where to continue without a valid position: the log's start, its committed end, an error, or a time.
+"""Where a consumer continues if it has no valid offset, like Kafka's `auto.offset.reset`.
 
-A time refers to the records' timestamps. A timedelta means this long ago.
+"earliest" is the log's start, "latest" is its committed end, and "error" raises an error. A
+datetime refers to the records' timestamps. A timedelta means this long ago.
 """
 
 StartPosition = Literal["earliest", "latest", "committed"] | timedelta | datetime | int
-"""Where a partition starts: as in `ResetPolicy`, at an offset, or at the committed offset."""
+"""Where a consumer starts reading a partition.
+
+It is "earliest", "latest", "committed" for the consumer group's committed offset, an offset, a
+datetime, or a timedelta that means this long ago.
+"""
 
 
 GroupStart = Literal["earliest"] | int | None

@@ -13,7 +13,10 @@ AnswerT = TypeVar("AnswerT")
 
 
 class CommitTimeouts:
-    """Limits the wait for each offset commit's answer to `timeout_ms`, with one timer for all commits."""
+    """Times out offset commits that the coordinator does not answer within `timeout_ms`.
+
+    One timer serves all commits.
+    """
 
     def __init__(self, timeout_ms: float) -> None:
         self.timeout_ms = timeout_ms
@@ -24,9 +27,9 @@ class CommitTimeouts:
     async def wait(self, answer: asyncio.Future[AnswerT]) -> AnswerT:
         """Return the future's result. If it comes too late, the future fails with TimeoutError."""
         loop = answer.get_loop()
-        due_s = self._deadlines_s[answer] = loop.time() + self.timeout_ms / 1_000
+        deadline_s = self._deadlines_s[answer] = loop.time() + self.timeout_ms / 1_000
         if self._timer is None:
-            self._timer = loop.call_at(due_s, self._expire, due_s)
+            self._timer = loop.call_at(deadline_s, self._expire, deadline_s)
         try:
             return await answer
         finally:
@@ -40,9 +43,11 @@ class CommitTimeouts:
 
     def _expire(self, now_s: float) -> None:
         self._timer = None
-        for answer, due_s in self._deadlines_s.items():
-            if due_s > now_s:
-                self._timer = answer.get_loop().call_at(due_s, self._expire, due_s)
+        for response_future, deadline_s in self._deadlines_s.items():
+            if deadline_s > now_s:
+                self._timer = response_future.get_loop().call_at(
+                    deadline_s, self._expire, deadline_s
+                )
                 return
-            if not answer.done():
-                answer.set_exception(TimeoutError())
+            if not response_future.done():
+                response_future.set_exception(TimeoutError())

@@ -218,7 +218,7 @@ class ConsumerGroupMethods(ConsumerPositionMethods):
             self._group.take_back(record)
 
     async def _offsets_for_transaction(self, offsets: OffsetsToCommit | None) -> TransactionOffsets:
-        """Return this consumer's offsets for `Transaction.commit_offsets` to add to a transaction."""
+        """Return this consumer's offsets, for `Transaction.commit_offsets` to add to a transaction."""
         self._check_usable()
         return await self._require_group("commit_offsets").committer.offsets_for_transaction(
             _checked_offsets(offsets)

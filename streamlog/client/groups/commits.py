@@ -37,7 +37,7 @@ from streamlog.v1 import group_service_pb2 as pb
 
 WAITING_COMMITS_MAX: Final = 1_000
 CALLBACKS_MAX: Final = 10_000
-"""The most requests that are merged into one commit."""
+"""The most calls that can be merged into one queued offset commit, each with its own callback."""
 
 OnOutcome = Callable[[ClientError | None], None]
 
@@ -62,10 +62,10 @@ class PendingCommit:
             pb.GroupOffset(
                 topic_id=topic_id,
                 partition=partition,
-                offset=commit_entry.offset,
-                metadata=commit_entry.metadata,
+                offset=offset_and_metadata.offset,
+                metadata=offset_and_metadata.metadata,
             )
-            for (topic_id, partition), commit_entry in self.offsets.items()
+            for (topic_id, partition), offset_and_metadata in self.offsets.items()
         ]
 
     def end(self, error: ClientError | None) -> None:
@@ -95,7 +95,11 @@ class OffsetCommitQueue:
         *,
         merges: bool,
     ) -> PendingCommit:
-        """Queue an atomic commit of these offsets. Raises BufferFull."""
+        """Queue an atomic commit of these offsets under the member epoch `epoch`, and return it.
+
+        With `merges`, the offsets are added to the last queued commit, if that commit allows merging and
+        has the same epoch. `on_outcome` receives the commit's error, or None. Raises BufferFull.
+        """
         last_commit = self._waiting[-1] if self._waiting else None
         if (
             merges
@@ -223,14 +227,14 @@ def commit_refused_error(
     """
     if is_access_error(error):
         return copy_error(error)
-    partitions_by_text = {
+    partitions_by_id_text = {
         f"{topic_id}/{partition}": topic_partition
         for (topic_id, partition), topic_partition in names.items()
     }
     refused_partitions = [
-        partitions_by_text[text]
-        for text in error.metadata.get("partitions", "").split(",")
-        if text in partitions_by_text
+        partitions_by_id_text[partition_id_text]
+        for partition_id_text in error.metadata.get("partitions", "").split(",")
+        if partition_id_text in partitions_by_id_text
     ]
     return CommitRefused(
         error.message,

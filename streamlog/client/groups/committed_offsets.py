@@ -42,18 +42,22 @@ class CommittedOffsetsClient:
         return {
             **dict.fromkeys(from_start_partitions, "earliest"),
             **{
-                topic_partition: commit_entry.offset
-                for topic_partition, commit_entry in committed_offsets.items()
+                topic_partition: offset_and_metadata.offset
+                for topic_partition, offset_and_metadata in committed_offsets.items()
             },
         }
 
     async def _fetch_pages(
         self, partitions: Sequence[TopicPartition]
     ) -> tuple[dict[TopicPartition, OffsetAndMetadata], list[TopicPartition]]:
-        """Return the committed offsets, and the partitions that must be read from their start."""
-        ids = await self._metadata.partition_ids(partitions)
+        """Fetch the consumer group's committed offsets of these partitions, page by page.
+
+        Also return the partitions that have no committed offset and are newer than the group, which must be
+        read from their start.
+        """
+        partition_ids = await self._metadata.partition_ids(partitions)
         partitions_by_id = {
-            partition_id: topic_partition for topic_partition, partition_id in ids.items()
+            partition_id: topic_partition for topic_partition, partition_id in partition_ids.items()
         }
         request = pb.FetchOffsetsRequest(
             group=self._group,

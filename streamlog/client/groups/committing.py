@@ -47,14 +47,17 @@ class TransactionOffsets:
     """The offsets that a consumer commits as part of a transaction."""
 
     requests: list[StageOffsetsRequest]
-    """One request for each member epoch. The transaction fills in its own identity."""
+    """The requests that add the offsets to the transaction, one for each member epoch.
+
+    The transaction sets the fields that identify it before it sends them.
+    """
     commit_callbacks: list[Callable[[], None]]
     """The functions that update the consumer's progress once the transaction has committed."""
 
     def note_committed(self) -> None:
         """Let the consumer know that the transaction has committed."""
-        for note in self.commit_callbacks:
-            note()
+        for callback in self.commit_callbacks:
+            callback()
 
 
 class ConsumerCommitter:
@@ -65,7 +68,10 @@ class ConsumerCommitter:
     is_standalone = False
     """Whether the consumer will never join, and so sends its commits with unary calls."""
     in_callback = False
-    """Whether a rebalance callback is running. Its commits leave out the records still in process."""
+    """Whether a rebalance callback such as `on_revoked` is running.
+
+    A commit without explicit offsets then leaves out the records that are still being processed.
+    """
 
     def __init__(
         self,
@@ -92,7 +98,10 @@ class ConsumerCommitter:
         self.timeouts = CommitTimeouts(metadata.policy.total_timeout_ms)
         self._commit_answered = asyncio.Event()
         self._refused_partitions: dict[TopicPartition, None] = {}
-        """The partitions whose background commits were refused in the current round of commits."""
+        """The partitions whose offsets the coordinator has refused since the last automatic commit began.
+
+        Only background commits without a callback are counted, including those of start offsets.
+        """
 
     # Commits by the application.
 
@@ -137,7 +146,7 @@ class ConsumerCommitter:
             raise error
 
     def commit_nowait(self, offsets: Offsets | None, on_commit: OnCommit | None) -> None:
-        """Queue a commit.
+        """Queue a commit of these offsets, or by default the consumer's progress, without waiting.
 
         Raises BufferFull, or CommitRefused if the refusal is immediate and there is no `on_commit`.
         """
@@ -162,9 +171,10 @@ class ConsumerCommitter:
         )
 
     def _sets_processed_offset(self, offsets: Offsets | None) -> bool:
-        """Return whether a commit of `offsets` decides which returned records count as processed.
+        """Return whether a commit overrides the consumer's own record of what has been processed.
 
-        Every commit by the application does, except one without explicit offsets in a rebalance callback.
+        The committed offset then says which records the application has finished. That is so for every
+        commit by the application, except one in a rebalance callback with `offsets` None.
         """
         return offsets is not None or not self.in_callback
 
@@ -231,8 +241,8 @@ class ConsumerCommitter:
                 raise _not_owned_error([lost_partition], reason)
             progress_offsets = self._offsets_to_commit(None).items()
             offsets_to_commit = {
-                topic_partition: commit_entry
-                for topic_partition, commit_entry in progress_offsets
+                topic_partition: offset_and_metadata
+                for topic_partition, offset_and_metadata in progress_offsets
                 if self._progress.has_uncommitted_reads(topic_partition)
             }
         else:
@@ -242,32 +252,36 @@ class ConsumerCommitter:
             for topic_partition, commit_entry in offsets_to_commit.items()
         ]
         if (member := self.member) is None:
-            ids = await self._metadata.partition_ids(offsets_to_commit)
+            partition_ids = await self._metadata.partition_ids(offsets_to_commit)
         else:
-            ids = {
+            partition_ids = {
                 topic_partition: member.owned_by_name[topic_partition].partition
                 for topic_partition in offsets_to_commit
             }
-        requests: dict[int, StageOffsetsRequest] = {}
+        requests_by_epoch: dict[int, StageOffsetsRequest] = {}
         for topic_partition, commit_entry in offsets_to_commit.items():
             epoch = member.owned_by_name[topic_partition].epoch if member else 0
-            if epoch not in requests:
-                requests[epoch] = StageOffsetsRequest(
+            if epoch not in requests_by_epoch:
+                requests_by_epoch[epoch] = StageOffsetsRequest(
                     group=self._group,
                     member_id=member.member_id if member else "",
                     member_epoch=epoch,
                 )
-            requests[epoch].offsets.add(
-                topic_id=ids[topic_partition][0],
+            requests_by_epoch[epoch].offsets.add(
+                topic_id=partition_ids[topic_partition][0],
                 partition=topic_partition.partition,
                 **commit_entry._asdict(),
             )
-        return TransactionOffsets(list(requests.values()), commit_callbacks)
+        return TransactionOffsets(list(requests_by_epoch.values()), commit_callbacks)
 
     # Automatic commits.
 
     async def keep(self, offsets: Mapping[TopicPartition, int]) -> None:
-        """Commit the start offsets of partitions, and wait for the answer, ignoring errors."""
+        """Commit the start offsets that a reset policy such as "latest" chose for these partitions.
+
+        A later owner then resumes there instead of applying the policy again. Wait for the coordinator's
+        answer, and ignore errors.
+        """
         offsets_to_commit = {
             topic_partition: OffsetAndMetadata(offset)
             for topic_partition, offset in offsets.items()
@@ -275,11 +289,11 @@ class ConsumerCommitter:
         }
         if not offsets_to_commit:
             return  # The partitions were revoked meanwhile.
-        report = self._outcome_callback(offsets_to_commit, None)
+        log_outcome = self._outcome_callback(offsets_to_commit, None)
         answered_event = asyncio.Event()
 
         def on_outcome(error: ClientError | None) -> None:
-            report(error)
+            log_outcome(error)
             answered_event.set()
 
         try:
@@ -342,12 +356,12 @@ class ConsumerCommitter:
 
     async def wait_for_pending_commits(self, partitions: Sequence[TopicPartition]) -> None:
         """Wait until these partitions have no pending commit."""
-        ids = [
+        partition_ids = [
             partition_id
             for topic_partition in partitions
             if (partition_id := self._partition_id_of(topic_partition)) is not None
         ]
-        while self._commits.has_pending_for(ids):
+        while self._commits.has_pending_for(partition_ids):
             self._commit_answered.clear()
             await self._commit_answered.wait()
 

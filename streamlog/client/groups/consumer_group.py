@@ -1,10 +1,11 @@
-"""Creates the parts of a consumer's group support, and implements its group methods.
+"""Connects one consumer to its consumer group: membership, rebalances and offset commits.
 
 A consumer with a `group` has one of two modes. As a member, it subscribes and the coordinator
 assigns its partitions. Otherwise the application assigns them, and the consumer only stores its
 offsets in the consumer group. The first `subscribe`, `assign` or `commit` decides the mode.
 
-Invariant: while the member is fenced, no record is returned and no commit is sent.
+Invariant: while the member is fenced, which means that its session may have expired, no record is
+returned and no commit is sent.
 """
 
 from __future__ import annotations
@@ -61,13 +62,13 @@ class ConsumerGroup:
             options.session_timeout_ms,
             options.rebalance_timeout_ms,
         )
-        calls = CoordinatorRouter(metadata)
-        self._commits = commits = OffsetCommitQueue()
+        coordinator_router = CoordinatorRouter(metadata)
+        self._commits = commit_queue = OffsetCommitQueue()
         self.progress = progress = source.gate = ConsumerProgress(source, self._may_return_records)
-        self.committed = CommittedOffsetsClient(options.group, calls, metadata)
+        self.committed = CommittedOffsetsClient(options.group, coordinator_router, metadata)
         self.committer = ConsumerCommitter(
             options.group,
-            commits,
+            commit_queue,
             progress,
             placement,
             self.committed,
@@ -78,13 +79,13 @@ class ConsumerGroup:
         )
         self._start_lookup = MemberStartLookup(placement, metadata, member)
         self._rebalancer = Rebalancer(
-            options, member, placement, source, progress, commits, self.committer, clock
+            options, member, placement, source, progress, commit_queue, self.committer, clock
         )
         self._stream = MembershipStream(
             options,
             member,
-            commits,
-            calls,
+            commit_queue,
+            coordinator_router,
             metadata,
             tasks,
             self._rebalancer,
@@ -176,12 +177,12 @@ class ConsumerGroup:
         if self.is_member:
             await self._rebalancer.close()
         if (self.is_member or self.committer.is_standalone) and self._may_return_records():
-            until_ms = self._clock.monotonic_ms() + CLOSE_TIMEOUT_MS
+            deadline_ms = self._clock.monotonic_ms() + CLOSE_TIMEOUT_MS
             # A non-member may commit partitions that it does not read.
             partitions = dict.fromkeys(
                 [*self.committer.partitions, *self._commits.pending_partitions]
             )
-            await self.committer.flush_commits(list(partitions), until_ms)
+            await self.committer.flush_commits(list(partitions), deadline_ms)
         if self.is_member and leave:
             await self._stream.leave(CLOSE_TIMEOUT_MS)
 
@@ -242,9 +243,9 @@ class ConsumerGroup:
 
     async def ensure_start_offset(self, topic_partition: TopicPartition) -> None:
         """Find the start offset of a partition now, if it has none."""
-        hold = self._member.owned_by_name.get(topic_partition)
-        if hold is not None and self._fetcher.state_of(topic_partition) is None:
-            await self._start_resolver.place({topic_partition: hold.partition[0]})
+        owned_partition = self._member.owned_by_name.get(topic_partition)
+        if owned_partition is not None and self._fetcher.state_of(topic_partition) is None:
+            await self._start_resolver.place({topic_partition: owned_partition.partition[0]})
 
     def take_back(self, record: ConsumerRecord) -> None:
         """Seek back to a record that was taken from an iterator but not processed, to read it again."""

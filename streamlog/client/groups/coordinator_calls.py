@@ -81,22 +81,26 @@ class CoordinatorRouter:
         coordinator's refusal, or the last failure to reach it.
         """
         policy = self._metadata.policy
-        retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
+        retry_budget = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:
             connection = None
             try:
                 connection = await self.find_coordinator(group)
-                answer = connection.unary(
-                    request, response, min(max(retries.remaining_ms, 1), policy.request_timeout_ms)
+                pending_response = connection.unary(
+                    request,
+                    response,
+                    min(max(retry_budget.remaining_ms, 1), policy.request_timeout_ms),
                 )
-                return await (connection.watch.wait(answer) if idempotent else answer)
+                return await (
+                    connection.watch.wait(pending_response) if idempotent else pending_response
+                )
             except ClientError as error:
                 if on_failure is not None and connection is not None:
                     on_failure(error)
                 if not is_worth_retrying(error) or (error.indefinite and not idempotent):
                     raise
                 self.on_call_failed(group, error)
-                if not await retries.pause(error.retry_after_ms):
+                if not await retry_budget.pause(error.retry_after_ms):
                     raise
 
     def _cache_address(self, group: str, address: str) -> None:

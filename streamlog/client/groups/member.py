@@ -1,18 +1,20 @@
-"""The partitions and the session of a consumer group member. It does no I/O and reads no clock.
+"""Tracks the partitions and the session of a consumer group member, without I/O or a clock.
 
 The coordinator always sends a member its whole assignment, and the member compares it with what it
-holds. That gives three sets: new partitions, revoked ones (which it gives up within the rebalance
+owns. That gives three sets: new partitions, revoked ones (which it gives up within the rebalance
 timeout), and lost ones (which it drops at once, without a commit).
 
 Invariants:
-- A hold has one grant epoch. The same partition under another grant epoch is another hold.
-- `OwnedPartition.epoch` is a member epoch in which the member certainly owned the partition. Offsets are
-  committed under it, and never under an epoch that the member got after losing the partition.
-- `SessionLease.until_s` is the sending time of the newest confirmed join or heartbeat, plus the session
-  timeout.
+- An `OwnedPartition` has one grant epoch, the epoch in which the coordinator assigned it. The same
+  partition under another grant epoch is another `OwnedPartition`.
+- `OwnedPartition.epoch` is a member epoch in which the member certainly owned the partition.
+  Offsets are committed under it, and never under an epoch that the member got after losing the
+  partition.
+- `SessionLease.until_s` is the sending time of the newest confirmed join or heartbeat, plus the
+  session timeout.
 
 A revocation is never undone, even if a later assignment no longer lists it. The coordinator does
-not undo revocations, and ending a hold and starting a new one is always safe.
+not undo revocations, and giving a partition up and then owning it again is always safe.
 """
 
 from __future__ import annotations
@@ -32,14 +34,17 @@ UNANSWERED_HEARTBEATS_MAX: Final = 64
 """The most unanswered heartbeats that are remembered. Answers to older ones confirm nothing."""
 HEARTBEATS_PER_SESSION: Final = 6
 """The number of heartbeats per session timeout, until the coordinator sets an interval."""
-SILENCE_DIVISOR: Final = 3
-"""The member looks for a new coordinator after 1/`SILENCE_DIVISOR` of the session without an answer."""
+COORDINATOR_SILENCE_DIVISOR: Final = 3
+"""The member looks for a new coordinator after 1/`COORDINATOR_SILENCE_DIVISOR` of the session without an answer."""
 JOIN_TIMEOUT_MS: Final = 10_000.0
 """How long to wait for a coordinator's answer to a join."""
-MARGIN_DIVISOR: Final = 10
-MARGIN_MS_MIN: Final = 100.0
-MARGIN_MS_MAX: Final = 5_000.0
-"""The largest safety margin before the rebalance timeout. Reaching the coordinator takes time."""
+REVOCATION_MARGIN_DIVISOR: Final = 10
+REVOCATION_MARGIN_MS_MIN: Final = 100.0
+REVOCATION_MARGIN_MS_MAX: Final = 5_000.0
+"""The most by which a member gives up a revoked partition early, per safety margin.
+
+The margin before the rebalance timeout allows for the time that it takes to reach the coordinator.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -56,7 +61,10 @@ class OwnedPartition:
     committed: int | None
     """The committed offset that came with the grant, or None if there is none."""
     from_start: bool = False
-    """Whether nothing was committed and the partition is younger than the consumer group."""
+    """Whether to read the partition from its start, because it is newer than the consumer group.
+
+    It is set only if the group has no committed offset for the partition.
+    """
     is_revoking: bool = False
     revoked_at_ms: float = 0.0
     is_announced: bool = False
@@ -83,7 +91,10 @@ class AssignmentChange:
     """The owned partitions that this assignment newly revokes."""
     assigned: tuple[OwnedPartition, ...] = ()
     given_up: tuple[PartitionId, ...] = ()
-    """Revoked partitions that the member no longer holds. It must acknowledge them again."""
+    """The partitions that the coordinator still lists as revoked, but the member has already given up.
+
+    The member must acknowledge their revocation again.
+    """
 
 
 class HeartbeatFields(NamedTuple):
@@ -117,7 +128,7 @@ class LocalMemberState:
     owned_by_name: dict[TopicPartition, OwnedPartition] = field(init=False, default_factory=dict)
     lease: SessionLease = field(init=False, default_factory=SessionLease)
     is_joined: bool = field(init=False, default=False)
-    """Whether the join on the current stream has been answered."""
+    """Whether the coordinator has answered the join request on the current Membership stream."""
     unacknowledged_releases: dict[PartitionId, None] = field(init=False, default_factory=dict)
     """The partitions that were given up but not yet acknowledged to the coordinator."""
     _assigned_count: int = field(init=False, default=0)
@@ -175,7 +186,7 @@ class LocalMemberState:
         if not self.is_joined:
             return now_ms - self._join_sent_ms > JOIN_TIMEOUT_MS
         last_contact_ms = max(self._confirmed_ms, self._join_sent_ms)
-        return now_ms - last_contact_ms > self.session_timeout_ms / SILENCE_DIVISOR
+        return now_ms - last_contact_ms > self.session_timeout_ms / COORDINATOR_SILENCE_DIVISOR
 
     def _renew_lease(self, sent_ms: float) -> None:
         self._confirmed_ms = max(self._confirmed_ms, sent_ms)
@@ -241,7 +252,10 @@ class LocalMemberState:
         )
 
     def has(self, hold: OwnedPartition) -> bool:
-        """Return whether the member has owned this partition without a break since it got `hold`."""
+        """Return whether `hold` is still the member's current assignment of its partition.
+
+        It is not if the partition was given up or lost since, even if it was assigned again.
+        """
         return self.owned_by_id.get(hold.partition) is hold
 
     def give_up(self, holds: Iterable[OwnedPartition]) -> list[PartitionId]:
@@ -276,16 +290,22 @@ class LocalMemberState:
         margin is a tenth of that timeout, but from 100 ms to 5 s.
         """
         timeout_ms = self.rebalance_timeout_ms
-        margin_ms = min(max(timeout_ms / MARGIN_DIVISOR, MARGIN_MS_MIN), MARGIN_MS_MAX)
+        margin_ms = min(
+            max(timeout_ms / REVOCATION_MARGIN_DIVISOR, REVOCATION_MARGIN_MS_MIN),
+            REVOCATION_MARGIN_MS_MAX,
+        )
         return hold.revoked_at_ms + timeout_ms - margins * margin_ms
 
     def phase(self, now_ms: float) -> Literal["joining", "stable", "revoking", "fenced"]:
-        """Return the phase for `MembershipView`."""
+        """Return the member's state at `now_ms`: "joining", "stable", "revoking" or "fenced".
+
+        "fenced" means that its session may have expired. `MembershipView` reports this value.
+        """
         if not self.epoch:
             return "joining"
         if self.is_fenced(now_ms):
             return "fenced"
-        if any(hold.is_revoking for hold in self.owned_by_id.values()):
+        if any(owned_partition.is_revoking for owned_partition in self.owned_by_id.values()):
             return "revoking"
         return "stable"
 

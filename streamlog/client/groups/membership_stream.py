@@ -110,9 +110,10 @@ class MembershipStream:
         self._ended = asyncio.Event()
         self._unreachable_since_ms: float | None = None
         self._attempt_started_ms = 0.0
-        """When the latest attempt to open a stream began.
+        """When the latest attempt to open a Membership stream to the coordinator began.
 
-        If the process was suspended, the attempt's answer may be much older than it seems.
+        Refusals are timed by this and not by their arrival, because the process may have been suspended
+        between the attempt and its answer.
         """
         self._refused_since_ms: float | None = None
         self._was_member = False
@@ -237,8 +238,12 @@ class MembershipStream:
                 client_id=options.client_id,
                 member_epoch=member.epoch,
                 grants=[
-                    pb.HeldGrant(topic_id=topic_id, partition=number, grant_epoch=hold.grant_epoch)
-                    for (topic_id, number), hold in member.owned_by_id.items()
+                    pb.HeldGrant(
+                        topic_id=topic_id,
+                        partition=partition,
+                        grant_epoch=owned_partition.grant_epoch,
+                    )
+                    for (topic_id, partition), owned_partition in member.owned_by_id.items()
                 ],
             )
         )
@@ -396,13 +401,13 @@ class MembershipStream:
         that time, and a member that outlasts it is alive.
         """
         is_first_refusal = self._refused_since_ms is None
-        refused_ms = self._join_refused_for_ms()
+        refused_for_ms = self._join_refused_for_ms()
         if is_first_refusal:
             LOG.warning(
                 "group_instance_in_use",
                 extra={"group": self._options.group, "instance_id": self._options.instance_id},
             )
-        if refused_ms > self._member.session_timeout_ms:
+        if refused_for_ms > self._member.session_timeout_ms:
             self._fail_permanently(error)
             return None
         return max(self._backoff.next_delay_ms(), error.retry_after_ms)
@@ -412,15 +417,15 @@ class MembershipStream:
             return 0.0
         # A denied change of subscription ends the stream. The next stream shows whether the old
         # subscription is still allowed.
-        is_of_wanted = self._pending_subscription is not None and (
+        is_new_subscription_refused = self._pending_subscription is not None and (
             self._pending_subscription[0] is self._subscription_sent_in_join
             or isinstance(error, PermissionDenied)
         )
-        if is_of_wanted and self._was_member:
+        if is_new_subscription_refused and self._was_member:
             self._fail_pending_subscription(error)
             return 0.0
-        is_unknown = error.reason == Reason.UNKNOWN_TOPIC.name
-        if is_unknown and self._join_refused_for_ms() < self._policy.unknown_topic_wait_ms:
+        is_topic_unknown = error.reason == Reason.UNKNOWN_TOPIC.name
+        if is_topic_unknown and self._join_refused_for_ms() < self._policy.unknown_topic_wait_ms:
             # The coordinator may not know a very new topic yet.
             return self._backoff.next_delay_ms()
         self._fail_permanently(error)
@@ -535,14 +540,16 @@ class MembershipStream:
 
     def _heartbeat_request(self, call: _MembershipCall, now_ms: float) -> pb.MemberRequest:
         call.next_heartbeat_ms = now_ms + self._member.heartbeat_interval_ms
-        sequence, epoch, count = self._member.next_heartbeat(now_ms)
-        holder = self._rebalancer.listener or self._progress
+        sequence, epoch, assigned_count = self._member.next_heartbeat(now_ms)
+        unfinished_records_source = self._rebalancer.listener or self._progress
         return pb.MemberRequest(
             heartbeat=pb.MemberHeartbeat(
                 sequence=sequence,
                 member_epoch=epoch,
-                assigned_count=count,
+                assigned_count=assigned_count,
                 handled_count=self._progress.handled_count(),
-                held=self._slow_record_tracker.next(holder, self._member.owned_by_name),
+                held=self._slow_record_tracker.next(
+                    unfinished_records_source, self._member.owned_by_name
+                ),
             )
         )

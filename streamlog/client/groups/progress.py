@@ -1,15 +1,16 @@
-"""Tracks which records were returned to the application, and which of them it has finished.
+"""Tracks which records were returned to the application, and which of them it has processed.
 
-A record is done when the application asks for the next one, or commits it. Until then it is "in
-hand". This needs no work per record: the records in hand are those that the last call returned, or
-the last one taken from an iterator.
+A record is done (processed) when the application asks for the next one, or commits it. Until then
+it is "in hand". This needs no work per record: the records in hand are those that the last call
+returned, or the last one taken from an iterator.
 
 Invariants:
-- The done offset is never beyond the records returned, and a record in hand is not done.
+- The offset after the last done record is never beyond the records returned, and a record in hand
+  is not done.
 - An automatic commit never moves a committed offset back, except after a seek or a reset. An offset
-  that the application committed itself stands until the application reads on.
-- A partition that is lost and assigned again starts afresh. Only the fact that records were taken
-  before is kept (`was_read_before_loss`), until records are taken again.
+  that the application committed itself stands until the application reads more records.
+- The tracking of a partition that is lost and assigned again starts over. Only the fact that
+  records were read before is kept (`was_read_before_loss`), until records are read again.
 """
 
 from __future__ import annotations
@@ -23,7 +24,10 @@ from streamlog.client.consume.record_source import RecordSource
 from streamlog.client.records import TopicPartition
 
 READ_BEFORE_LOSS_MAX: Final = 100_000
-"""The most lost partitions for which `was_read_before_loss` is remembered."""
+"""The most partitions that the consumer remembers having read and then lost in a rebalance.
+
+See `was_read_before_loss`.
+"""
 NO_OFFSET: Final = -1
 """The value for "no offset". It is below every real offset."""
 
@@ -38,16 +42,25 @@ class _ProgressSinceSeek:
     done_offset: int
     """The offset after the last record that the application has finished."""
     committed: int = NO_OFFSET
-    """The confirmed committed offset. It starts as `NO_OFFSET`, so that the start is committed too."""
+    """The partition's last offset that the coordinator has confirmed as committed, or `NO_OFFSET`.
+
+    It begins as `NO_OFFSET`, so that the offset at which reading starts is committed too.
+    """
     pending_offset_max: int = NO_OFFSET
     """The highest offset that a pending commit may still store. Automatic commits must exceed it.
     """
     commits_in_flight: int = 0
     """The number of the partition's commits that are not answered yet."""
     finish_count: int = 0
-    """How often the application has finished its current records of the partition."""
+    """How many times the partition's returned records have been marked as processed.
+
+    A change during a commit shows that the application has read more records meanwhile.
+    """
     declared_position: int | None = None
-    """The partition's position when the application last declared its progress with a commit."""
+    """The partition's read position at the time of the application's last explicit, successful commit.
+
+    While the position still equals it, that commit decides which records count as processed.
+    """
 
 
 class SentOffset(NamedTuple):
@@ -84,7 +97,10 @@ class ConsumerProgress:
         Each value is the number of the read call that last returned records of the partition.
         """
         self.partition_lost_uncommitted: TopicPartition | None = None
-        """A partition that was dropped while it had returned but uncommitted records, if any ever was."""
+        """A partition that the consumer lost or gave up while it had read records that were uncommitted.
+
+        It is None if that has never happened. Once set, it stays set.
+        """
         self._reading_task: asyncio.Task[Any] | None = None
         self._read_count = 0
         self._last_activity: tuple[int, int] = (0, 0)
@@ -111,13 +127,13 @@ class ConsumerProgress:
 
         `in_hand_from` is the offset of the last record that the application took.
         """
-        run = self._by_partition.get(topic_partition)
+        progress = self._by_partition.get(topic_partition)
         if (
-            run is not None
+            progress is not None
             and topic_partition in self._partitions_in_process
             and not self._is_committed_since_last_read(topic_partition)
         ):
-            run.done_offset = in_hand_from
+            progress.done_offset = in_hand_from
 
     # Events from the consumer.
 
@@ -129,18 +145,21 @@ class ConsumerProgress:
         If the application is still processing records of the partition, the new start takes effect when
         the application asks for more records.
         """
-        run = self._by_partition.get(topic_partition)
-        if run is not None and topic_partition in self._partitions_in_process:
+        progress = self._by_partition.get(topic_partition)
+        if progress is not None and topic_partition in self._partitions_in_process:
             self._repositioned_partitions[topic_partition] = None
             return
-        if run is not None:
-            committed = run.committed
+        if progress is not None:
+            committed = progress.committed
         self._by_partition[topic_partition] = _ProgressSinceSeek(
             offset, offset if committed == offset else NO_OFFSET
         )
 
     def on_seek(self, topic_partition: TopicPartition) -> None:
-        """Note that a partition's position was moved. Commits reflect that after the next read."""
+        """Note that a seek has moved a partition's position.
+
+        Automatic commits use the new position only after the application's next read.
+        """
         if topic_partition in self._by_partition:
             self._partitions_in_process[topic_partition] = self._repositioned_partitions[
                 topic_partition
@@ -230,11 +249,11 @@ class ConsumerProgress:
 
     def has_uncommitted_reads(self, topic_partition: TopicPartition) -> bool:
         """Return whether the application has read records of this partition that no commit covers yet."""
-        run = self._by_partition.get(topic_partition)
+        progress = self._by_partition.get(topic_partition)
         return (
-            run is not None
+            progress is not None
             and topic_partition in self._reads_awaiting_transaction
-            and self.returned_offset(topic_partition) != run.committed
+            and self.returned_offset(topic_partition) != progress.committed
         )
 
     def unfinished(self) -> dict[TopicPartition, range]:
@@ -271,25 +290,25 @@ class ConsumerProgress:
 
     def processed_offset(self, topic_partition: TopicPartition) -> int | None:
         """Return the offset after the last record that the application has finished."""
-        run = self._by_partition.get(topic_partition)
-        if run is None:
+        progress = self._by_partition.get(topic_partition)
+        if progress is None:
             return None
         if topic_partition not in self._partitions_in_process or self._is_committed_since_last_read(
             topic_partition
         ):
-            return run.done_offset
-        in_hand_from = self._source.last_iterated_offset(topic_partition)
-        return run.done_offset if in_hand_from is None else in_hand_from
+            return progress.done_offset
+        last_taken_offset = self._source.last_iterated_offset(topic_partition)
+        return progress.done_offset if last_taken_offset is None else last_taken_offset
 
     def returned_offset(self, topic_partition: TopicPartition) -> int | None:
         """Return the offset after the last record that was returned to the application."""
-        run = self._by_partition.get(topic_partition)
-        if run is None:
+        progress = self._by_partition.get(topic_partition)
+        if progress is None:
             return None
         return (
             self._source.position_of(topic_partition)
             if topic_partition in self._partitions_in_process
-            else run.done_offset
+            else progress.done_offset
         )
 
     def _is_committed_since_last_read(self, topic_partition: TopicPartition) -> bool:
@@ -309,18 +328,21 @@ class ConsumerProgress:
         self, topic_partition: TopicPartition, offset: int
     ) -> Callable[[], None]:
         """Return a function to call once a transaction has committed this offset."""
-        run = self._by_partition.get(topic_partition)
-        ask = self._reads_awaiting_transaction.get(topic_partition)
-        covers = (
+        progress = self._by_partition.get(topic_partition)
+        last_read_number = self._reads_awaiting_transaction.get(topic_partition)
+        covers_returned_records = (
             offset == self.returned_offset(topic_partition)
             and self._source.last_iterated_offset(topic_partition) is None
         )
 
         def note() -> None:
-            if run is not None:
-                run.committed = offset
+            if progress is not None:
+                progress.committed = offset
             # The position may still pass aborted records, which does not make it read ahead.
-            if covers and self._reads_awaiting_transaction.get(topic_partition) == ask:
+            if (
+                covers_returned_records
+                and self._reads_awaiting_transaction.get(topic_partition) == last_read_number
+            ):
                 self._reads_awaiting_transaction.pop(topic_partition, None)
 
         return note
@@ -366,15 +388,19 @@ class ConsumerProgress:
         self, topic_partition: TopicPartition, offset: int, *, by_application: bool
     ) -> SentOffset | None:
         """Note a pending commit of this offset. The caller must report its outcome to `on_commit_ended`."""
-        run = self._by_partition.get(topic_partition)
-        if run is None:
+        progress = self._by_partition.get(topic_partition)
+        if progress is None:
             return None
-        run.commits_in_flight += 1
-        run.pending_offset_max = max(
-            run.pending_offset_max, offset, self.processed_offset(topic_partition) or 0
+        progress.commits_in_flight += 1
+        progress.pending_offset_max = max(
+            progress.pending_offset_max, offset, self.processed_offset(topic_partition) or 0
         )
         return SentOffset(
-            run, offset, run.finish_count, self.returned_offset(topic_partition), by_application
+            progress,
+            offset,
+            progress.finish_count,
+            self.returned_offset(topic_partition),
+            by_application,
         )
 
     def on_commit_ended(

@@ -2,8 +2,8 @@
 
 A lost partition is dropped at once, and a revoked one stops returning records. One task then
 notifies the application, one callback at a time. A revocation waits until the application has
-finished its records in hand, but only until shortly before the rebalance timeout. Records that are
-still in hand then are not committed, and the next owner gets them again.
+processed the records that it has received, but only until shortly before the rebalance timeout.
+Records that are still unprocessed then are not committed, and the next owner gets them again.
 
 Invariants:
 - No two callbacks run at the same time.
@@ -37,14 +37,21 @@ from streamlog.client.records import TopicPartition
 from streamlog.client.transport import ClientClock
 
 IN_PROCESS_MARGINS: Final = 3.0
-"""How many safety margins before the rebalance timeout the wait for unfinished records ends.
+"""How early a revocation stops waiting for unprocessed records, in safety margins.
 
-See `LocalMemberState.revocation_deadline_ms`.
+The wait ends this many margins before the rebalance timeout. A margin is a tenth of that timeout,
+but from 100 ms to 5 s. See `LocalMemberState.revocation_deadline_ms`.
 """
 CALLBACK_MARGINS: Final = 2.0
-"""How many safety margins before the rebalance timeout the `on_revoked` callback must end."""
+"""How many safety margins before the rebalance timeout the `on_revoked` callback must end.
+
+A margin is a tenth of that timeout, but from 100 ms to 5 s.
+"""
 COMMIT_MARGINS: Final = 1.0
-"""How many safety margins before the rebalance timeout a revocation's last commit must end."""
+"""How many safety margins before the rebalance timeout a revocation's last commit must end.
+
+A margin is a tenth of that timeout, but from 100 ms to 5 s.
+"""
 
 
 class RebalanceListener(Protocol):
@@ -102,13 +109,13 @@ class Rebalancer:
 
     def changed(self, change: AssignmentChange) -> None:
         """Apply a change of the member's assignment."""
-        for hold in change.lost:
-            self._drop_partition(hold)
+        for owned_partition in change.lost:
+            self._drop_partition(owned_partition)
         self._report_lost(change.lost)
-        for hold in change.revoking:
-            self._stop_reading(hold)
-        for hold in change.assigned:
-            self._pending_on_assigned[hold.partition] = hold
+        for owned_partition in change.revoking:
+            self._stop_reading(owned_partition)
+        for owned_partition in change.assigned:
+            self._pending_on_assigned[owned_partition.partition] = owned_partition
         self._wake.set()
         self._start_resolver.fetcher.wake()
 
@@ -205,7 +212,7 @@ class Rebalancer:
             for owned_partition in self._member.owned_by_id.values()
             if owned_partition.is_revoking
         ]
-        until_ms = min(
+        deadline_ms = min(
             (
                 self._member.revocation_deadline_ms(owned_partition, IN_PROCESS_MARGINS)
                 for owned_partition in revoking_partitions
@@ -213,7 +220,7 @@ class Rebalancer:
             default=None,
         )
         now_ms = self._clock.monotonic_ms()
-        wait_s = None if until_ms is None else max(until_ms - now_ms, 1.0) / 1_000
+        wait_s = None if deadline_ms is None else max(deadline_ms - now_ms, 1.0) / 1_000
         try:
             async with asyncio.timeout(wait_s):
                 await self._wake.wait()
@@ -226,11 +233,11 @@ class Rebalancer:
         await self._run_callback(self._options.on_lost, lost_partitions)
 
     async def _notify_revoked(
-        self, partitions: Sequence[TopicPartition], until_ms: float | None
+        self, partitions: Sequence[TopicPartition], deadline_ms: float | None
     ) -> None:
         if self.listener is not None:
-            await self._run_callback(self.listener.revoked, partitions, until_ms)
-        await self._run_callback(self._options.on_revoked, partitions, until_ms)
+            await self._run_callback(self.listener.revoked, partitions, deadline_ms)
+        await self._run_callback(self._options.on_revoked, partitions, deadline_ms)
 
     async def _start_assigned_partitions(self) -> None:
         """Call `on_assigned` for new partitions before reading them, so that the callback can seek."""
@@ -262,13 +269,14 @@ class Rebalancer:
         """
         now_ms = self._clock.monotonic_ms()
         return [
-            hold
-            for hold in self._member.owned_by_id.values()
-            if hold.is_revoking
+            owned_partition
+            for owned_partition in self._member.owned_by_id.values()
+            if owned_partition.is_revoking
             and not (
                 self.listener is None
-                and self._progress.has_records_in_process(hold.topic_partition)
-                and now_ms < self._member.revocation_deadline_ms(hold, IN_PROCESS_MARGINS)
+                and self._progress.has_records_in_process(owned_partition.topic_partition)
+                and now_ms
+                < self._member.revocation_deadline_ms(owned_partition, IN_PROCESS_MARGINS)
             )
         ]
 
@@ -299,27 +307,27 @@ class Rebalancer:
         self._commits.send_needed.set()
 
     def _earliest_deadline_ms(
-        self, owned_partitions: Iterable[OwnedPartition], margins: float
+        self, owned_partitions: Iterable[OwnedPartition], safety_margin_count: float
     ) -> float:
         return min(
-            self._member.revocation_deadline_ms(owned_partition, margins)
+            self._member.revocation_deadline_ms(owned_partition, safety_margin_count)
             for owned_partition in owned_partitions
         )
 
     # Positions.
 
-    def _stop_reading(self, hold: OwnedPartition) -> None:
+    def _stop_reading(self, owned_partition: OwnedPartition) -> None:
         """Stop returning records of a partition, but keep its progress."""
         self._source.end_iteration()
-        self._start_resolver.hold(hold.topic_partition)
+        self._start_resolver.hold(owned_partition.topic_partition)
 
-    def _drop_partition(self, hold: OwnedPartition) -> None:
-        self._pending_on_assigned.pop(hold.partition, None)
-        if not hold.is_announced:
+    def _drop_partition(self, owned_partition: OwnedPartition) -> None:
+        self._pending_on_assigned.pop(owned_partition.partition, None)
+        if not owned_partition.is_announced:
             return
         self._source.end_iteration()
-        self._source.drop_unreturned_records(hold.topic_partition)
-        self._start_resolver.remove(hold.topic_partition)
+        self._source.drop_unreturned_records(owned_partition.topic_partition)
+        self._start_resolver.remove(owned_partition.topic_partition)
 
     # Callbacks.
 
@@ -327,7 +335,7 @@ class Rebalancer:
         self,
         callback: OnPartitions | None,
         partitions: Sequence[TopicPartition],
-        until_ms: float | None = None,
+        deadline_ms: float | None = None,
     ) -> None:
         if callback is None or not partitions:
             return
@@ -335,7 +343,7 @@ class Rebalancer:
         try:
             result = callback(list(partitions))
             if inspect.isawaitable(result):
-                await self._await_with_deadline(result, until_ms)
+                await self._await_with_deadline(result, deadline_ms)
         except BaseException as raised_error:
             error = as_application_error(raised_error)
             if error is None:
@@ -344,14 +352,16 @@ class Rebalancer:
         finally:
             self._committer.in_callback = False
 
-    async def _await_with_deadline(self, work: Awaitable[None], until_ms: float | None) -> None:
-        if until_ms is None:
-            await work
+    async def _await_with_deadline(
+        self, callback_awaitable: Awaitable[None], deadline_ms: float | None
+    ) -> None:
+        if deadline_ms is None:
+            await callback_awaitable
             return
-        left_s = max(until_ms - self._clock.monotonic_ms(), 0.0) / 1_000
+        remaining_s = max(deadline_ms - self._clock.monotonic_ms(), 0.0) / 1_000
         try:
-            async with asyncio.timeout(left_s):
-                await work
+            async with asyncio.timeout(remaining_s):
+                await callback_awaitable
         except TimeoutError:
             raise ClientError(
                 "on_revoked took longer than the rebalance timeout allows; it was cancelled, and"

@@ -1,7 +1,7 @@
 """Reports in each heartbeat which records the application is slow to finish.
 
-Operators use this to learn which record a consumer hangs on. Only records that were in hand at two
-heartbeats in a row are reported, so a consumer that keeps up sends nothing.
+Operators use this to learn which record a consumer hangs on. Only records that were still being
+processed at two heartbeats in a row are reported, so a consumer that keeps up sends nothing.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from streamlog.client.groups.member import OwnedPartition
 from streamlog.client.records import TopicPartition
 from streamlog.v1 import group_service_pb2 as pb
 
-REPORTED_MAX: Final = 32
+REPORTED_SLOW_PARTITIONS_MAX: Final = 32
 """The most partitions with slow records in one heartbeat. A coordinator keeps no more."""
 
 
@@ -54,4 +54,4 @@ class SlowRecordTracker:
             for topic_partition, offsets in current_ranges.items()
             if previous_ranges.get(topic_partition) == offsets and topic_partition in owned
         )
-        return list(islice(slow_ranges, REPORTED_MAX))
+        return list(islice(slow_ranges, REPORTED_SLOW_PARTITIONS_MAX))

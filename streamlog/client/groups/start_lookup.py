@@ -42,8 +42,10 @@ class MemberStartLookup:
             await self._start_resolver.start_lookup_needed.wait()
             self._start_resolver.start_lookup_needed.clear()
             self._backoff.reset()
-            while by_topic := self._partitions_without_start():
-                await asyncio.gather(*map(self._resolve_starts_of_topic, by_topic.values()))
+            while partitions_by_topic := self._partitions_without_start():
+                await asyncio.gather(
+                    *map(self._resolve_starts_of_topic, partitions_by_topic.values())
+                )
                 if self._start_resolver.unresolved_partitions:
                     await asyncio.sleep(self._backoff.next_delay_ms() / 1_000)
 
@@ -59,9 +61,9 @@ class MemberStartLookup:
         return partitions_by_topic
 
     async def _resolve_starts_of_topic(self, topic_ids: Mapping[TopicPartition, int]) -> None:
-        name = next(iter(topic_ids)).topic
+        topic_name = next(iter(topic_ids)).topic
         try:
-            cached_topic = await self._metadata.topic(name)
+            cached_topic = await self._metadata.topic(topic_name)
             if cached_topic.topic_id not in topic_ids.values():
                 await self._metadata.refresh()  # The topic was recreated.
             await self._start_resolver.place(topic_ids)

@@ -54,15 +54,18 @@ RETRY_MS_MAX: Final = 5_000
 """The longest pause before a retry. The pause starts at RETRY_MS_FIRST and doubles."""
 POLL_TIMEOUT_MS: Final = 60_000.0
 """The timeout of one wait for records. The worker then simply waits again."""
-FENCED_POLL_MS: Final = 20.0
-"""The interval at which a worker checks whether its session has been confirmed again."""
+SESSION_RECHECK_INTERVAL_MS: Final = 20.0
+"""How often a worker checks whether a heartbeat has renewed its consumer group session.
+
+No handler starts while the session may have expired.
+"""
 FINAL_COMMIT_TIMEOUT_S: Final = 3.0
 """How long a cancelled run waits for its last commit."""
 ATTEMPTS_MAX: Final = 1_000
 DEAD_LETTER_ATTEMPTS: Final = 5
 """The default number of attempts before a record becomes a dead letter."""
 REFILL_DIVISOR: Final = 4
-"""The worker reads more when 1/`REFILL_DIVISOR` of `max_in_flight` is free.
+"""The worker fetches more records once 1/`REFILL_DIVISOR` of its `max_in_flight` limit is free.
 
 Cutting a batch into small pieces costs more than waiting for a few records to finish.
 """
@@ -371,10 +374,10 @@ class Worker:
             if oldest_offset is not None
         }
 
-    def _stop_partitions(self, shares: Iterable[_WorkerPartition]) -> None:
+    def _stop_partitions(self, worker_partitions: Iterable[_WorkerPartition]) -> None:
         """Start no more handlers for these partitions, and drop their queued records."""
-        for share in shares:
-            share.leaving.set()
+        for worker_partition in worker_partitions:
+            worker_partition.leaving.set()
         self._unfinished_count -= self._records_by_key.drop_matching(
             lambda job: job.partition.leaving.is_set()
         )
@@ -433,10 +436,10 @@ class Worker:
             self._consumer.pause(topic_partition)
         return jobs
 
-    def _enqueue_jobs(self, jobs: Sequence[tuple[Hashable | None, _RecordJob]]) -> None:
-        for lane, job in jobs:
-            self._records_by_key.add(lane, job)
-        self._unfinished_count += len(jobs)
+    def _enqueue_jobs(self, keys_and_jobs: Sequence[tuple[Hashable | None, _RecordJob]]) -> None:
+        for ordering_key, job in keys_and_jobs:
+            self._records_by_key.add(ordering_key, job)
+        self._unfinished_count += len(keys_and_jobs)
         for _ in range(
             min(self._concurrency - self._active_task_count, self._records_by_key.ready)
         ):
@@ -479,7 +482,7 @@ class Worker:
         """Run the handler on one queued record after another, until no record is free to start."""
         try:
             while (key_and_job := self._records_by_key.next()) is not None:
-                key, job = key_and_job
+                ordering_key, job = key_and_job
                 worker_partition = job.partition
                 worker_partition.running += 1
                 try:
@@ -489,7 +492,7 @@ class Worker:
                 finally:
                     worker_partition.running -= 1
                     self._unfinished_count -= 1
-                    self._records_by_key.release(key)
+                    self._records_by_key.release(ordering_key)
                     self._changed.set()
                 if is_done:
                     self._on_record_done(worker_partition, job.tracked)
@@ -501,15 +504,17 @@ class Worker:
             self._active_task_count -= 1
             self._changed.set()
 
-    async def _wait_for_valid_session(self, share: _WorkerPartition) -> bool:
+    async def _wait_for_valid_session(self, worker_partition: _WorkerPartition) -> bool:
         """Wait until the member's session is confirmed, before a handler starts on a record.
 
         Return False if the partition is given up first. The wait matters after this process was
         suspended, because another member may own the partition by then.
         """
-        now_s = asyncio.get_running_loop().time
-        while (lease := self._consumer.lease) is not None and now_s() >= lease.until_s:
-            if await _wait_for_event(share.leaving, FENCED_POLL_MS):
+        read_clock_s = asyncio.get_running_loop().time
+        while (
+            session_lease := self._consumer.lease
+        ) is not None and read_clock_s() >= session_lease.until_s:
+            if await _wait_for_event(worker_partition.leaving, SESSION_RECHECK_INTERVAL_MS):
                 return False
         return True
 
@@ -521,7 +526,7 @@ class Worker:
         if job.failure is not None:
             return await self._store_dead_letter(job, 1, job.failure)
         job.tracked.is_begun = True
-        retry_ms = RETRY_MS_FIRST
+        retry_delay_ms = RETRY_MS_FIRST
         attempt_count = 0
         while True:
             attempt_count += 1
@@ -545,31 +550,41 @@ class Worker:
                     error.add_note(f"raised by the handler of {record_location}")
                     self._fail(error)
                     return False
-            if await _wait_for_event(job.partition.leaving, retry_ms):
+            if await _wait_for_event(job.partition.leaving, retry_delay_ms):
                 return False  # Its next owner will try again.
-            retry_ms = min(2 * retry_ms, RETRY_MS_MAX)
+            retry_delay_ms = min(2 * retry_delay_ms, RETRY_MS_MAX)
 
     async def _choose_error_action(
-        self, record: ConsumerRecord, error: Exception, attempts: int
+        self, record: ConsumerRecord, error: Exception, attempt_count: int
     ) -> ErrorAction:
         action: ErrorAction = "stop" if self._max_attempts is None else "retry"
         if self._on_error is not None:
-            answer = self._on_error(record, error)
-            action = await answer if inspect.isawaitable(answer) else answer
+            action_or_awaitable = self._on_error(record, error)
+            action = (
+                await action_or_awaitable
+                if inspect.isawaitable(action_or_awaitable)
+                else action_or_awaitable
+            )
         if action not in ERROR_ACTIONS:
             raise ValueError(f"on_error returned {action!r}; allowed are {ERROR_ACTIONS}")
-        if action == "retry" and self._max_attempts is not None and attempts >= self._max_attempts:
+        if (
+            action == "retry"
+            and self._max_attempts is not None
+            and attempt_count >= self._max_attempts
+        ):
             return "stop" if self._dead_letter_writer is None else "dead_letter"
         if action == "dead_letter" and self._dead_letter_writer is None:
             raise ValueError("on_error returned 'dead_letter'; give the worker a dead_letter_topic")
         return action
 
-    async def _store_dead_letter(self, job: _RecordJob, attempts: int, error: Exception) -> bool:
+    async def _store_dead_letter(
+        self, job: _RecordJob, attempt_count: int, error: Exception
+    ) -> bool:
         """Store the record as a dead letter, and return whether that succeeded."""
         assert self._dead_letter_writer is not None
-        pause = partial(_wait_for_event, job.partition.leaving)
+        wait_or_give_up = partial(_wait_for_event, job.partition.leaving)
         return await self._dead_letter_writer.store(
-            job.stored or job.record, attempts, error, pause
+            job.stored or job.record, attempt_count, error, wait_or_give_up
         )
 
     def _on_record_done(
@@ -633,18 +648,21 @@ class Worker:
 
     async def _commit_and_rewind(self) -> None:
         """Commit the finished records, and seek each partition back to its first unfinished record."""
-        shares = list(self._partitions.values())
+        worker_partitions = list(self._partitions.values())
         try:
-            for share in shares:
-                resume_at = share.progress.resume_offset
-                if resume_at is not None and self._partitions.get(share.topic_partition) is share:
-                    await self._consumer.seek(share.topic_partition, resume_at)
+            for worker_partition in worker_partitions:
+                resume_offset = worker_partition.progress.resume_offset
+                if (
+                    resume_offset is not None
+                    and self._partitions.get(worker_partition.topic_partition) is worker_partition
+                ):
+                    await self._consumer.seek(worker_partition.topic_partition, resume_offset)
             offsets = _uncommitted_offsets(self._partitions.values())
             if offsets:
                 await self._consumer.commit(offsets)
-            for share in self._partitions.values():
-                if share.is_paused:
-                    self._consumer.resume(share.topic_partition)
+            for worker_partition in self._partitions.values():
+                if worker_partition.is_paused:
+                    self._consumer.resume(worker_partition.topic_partition)
         except ClientClosed:
             pass  # The consumer has already called `revoked`.
         except ClientError as error:
@@ -677,16 +695,19 @@ class Worker:
 
 async def _call_handler_in_span(consumer: Any, handler: Handler, record: ConsumerRecord) -> None:
     with consumer.traced(record):
-        if (waits := handler(record)) is not None:
-            await waits
+        if (awaitable := handler(record)) is not None:
+            await awaitable
 
 
-def _uncommitted_offsets(shares: Iterable[_WorkerPartition]) -> dict[tuple[str, int], int]:
+def _uncommitted_offsets(
+    worker_partitions: Iterable[_WorkerPartition],
+) -> dict[tuple[str, int], int]:
     """Return how far each partition is processed, unless that offset is known to be committed."""
     return {
-        share.topic_partition: position
-        for share in shares
-        if (position := share.progress.position) is not None and position != share.committed
+        worker_partition.topic_partition: processed_offset
+        for worker_partition in worker_partitions
+        if (processed_offset := worker_partition.progress.position) is not None
+        and processed_offset != worker_partition.committed
     }
 
 

@@ -19,7 +19,7 @@ from streamlog.model.dead_letter import dead_letter_headers
 from streamlog.model.time_units import looks_like_other_unit
 
 DELIVERY_TIMEOUT_MS: Final = 10_000
-"""The timeout of one attempt, which is also the longest that a stopping worker waits."""
+"""The timeout of one attempt to store a dead letter, and so the longest that it delays a stop."""
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
 

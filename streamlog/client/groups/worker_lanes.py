@@ -1,8 +1,8 @@
 """Chooses a worker's next record, in order per key and concurrently otherwise.
 
-Each key has a lane, in which at most one record is being handled and the others wait. A record
-without a key waits for no other. Ready records start in the order in which they became ready, so no
-key starves.
+Each key has a queue, called a lane, in which at most one record is being handled and the others
+wait. A record without a key waits for no other. Ready records start in the order in which they
+became ready, so no key starves.
 
 Invariant: a lane exists only while one of its records is waiting or being handled, so there are
 never more lanes than records.
@@ -28,7 +28,7 @@ class KeyOrderedQueue(Generic[WorkT]):
 
     @property
     def queued_count(self) -> int:
-        """The number of records that wait for a free handler or behind their key."""
+        """The number of records that wait for a free handler, or for an earlier record with their key."""
         return self._queued_count
 
     @property
@@ -42,12 +42,12 @@ class KeyOrderedQueue(Generic[WorkT]):
         if key is None:
             self._ready_records.append((None, work))
             return
-        lane = self._waiting.get(key)
-        if lane is None:
+        waiting_records = self._waiting.get(key)
+        if waiting_records is None:
             self._waiting[key] = deque()
             self._ready_records.append((key, work))
         else:
-            lane.append(work)
+            waiting_records.append(work)
 
     def next(self) -> tuple[Hashable | None, WorkT] | None:
         """Take the next record that may be handled now, with its key, or return None.
@@ -63,9 +63,9 @@ class KeyOrderedQueue(Generic[WorkT]):
         """Note that the handler has finished a record of this key, so the key's next record may start."""
         if key is None:
             return
-        lane = self._waiting[key]
-        if lane:
-            self._ready_records.append((key, lane.popleft()))
+        waiting_records = self._waiting[key]
+        if waiting_records:
+            self._ready_records.append((key, waiting_records.popleft()))
         else:
             del self._waiting[key]
 
@@ -76,8 +76,10 @@ class KeyOrderedQueue(Generic[WorkT]):
         """
         previous_count = self._queued_count
         self._queued_count = 0
-        for key, lane in self._waiting.items():
-            self._waiting[key] = kept_records = deque(work for work in lane if not unwanted(work))
+        for key, waiting_records in self._waiting.items():
+            self._waiting[key] = kept_records = deque(
+                job for job in waiting_records if not unwanted(job)
+            )
             self._queued_count += len(kept_records)
         ready_records = self._ready_records
         self._ready_records = deque()

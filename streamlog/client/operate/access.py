@@ -51,7 +51,10 @@ class AccessChange:
 
     @property
     def warnings(self) -> list[str]:
-        """Warnings about added ACLs that may not match what was meant, such as one for `orders.>`."""
+        """Warnings about added ACLs whose resource name may not match what the caller meant.
+
+        An example is the name `orders.>`, which is written like a NATS wildcard.
+        """
         acls = [entry for entry in self.added if isinstance(entry, Acl)]
         return list(dict.fromkeys(warning for acl in acls for warning in acl_warnings(acl)))
 
@@ -165,9 +168,9 @@ class AccessControlMethods:
         Returns:
             The entries that were added.
         """
-        members = [RoleMember(role, name) for role in checked_string_list("roles", roles)]
+        role_memberships = [RoleMember(role, name) for role in checked_string_list("roles", roles)]
         user = await self._build_user(name, password)
-        return await self.alter_access(put=[user, *members], validate_only=validate_only)
+        return await self.alter_access(put=[user, *role_memberships], validate_only=validate_only)
 
     async def set_password(
         self, name: str, password: str | None, *, validate_only: bool = False
@@ -193,13 +196,13 @@ class AccessControlMethods:
         environment = self._metadata.environment
         credentials = []
         for mechanism in scram.MECHANISMS:
-            derive = partial(
+            derive_credential = partial(
                 scram.derive_credential,
                 mechanism,
                 password,
                 environment.random_bytes(scram.SALT_BYTES),
             )
-            credentials.append(await environment.offload(derive))
+            credentials.append(await environment.offload(derive_credential))
         return User(name, tuple(credentials))
 
     async def create_api_key(
@@ -227,14 +230,17 @@ class AccessControlMethods:
             The key with its token. This is the only time that the token is available.
         """
         check_text(user=user, description=description)
-        random = self._metadata.environment.random_bytes(API_KEY_RANDOM_BYTES)
-        key, token = new_api_key(user, random)
-        until_ms = checked_expiry_ms("expires_at_ms", expires_at_ms)
-        key = replace(
-            key, expires_at_ms=until_ms, description=description, shared_access=shared_access
+        random_bytes = self._metadata.environment.random_bytes(API_KEY_RANDOM_BYTES)
+        api_key, api_key_secret = new_api_key(user, random_bytes)
+        checked_expires_at_ms = checked_expiry_ms("expires_at_ms", expires_at_ms)
+        api_key = replace(
+            api_key,
+            expires_at_ms=checked_expires_at_ms,
+            description=description,
+            shared_access=shared_access,
         )
-        change = await self.alter_access(put=[key], validate_only=validate_only)
-        return NewApiKey(key.key_id, token, change)
+        change = await self.alter_access(put=[api_key], validate_only=validate_only)
+        return NewApiKey(api_key.key_id, api_key_secret, change)
 
     async def describe_access(self) -> list[AccessEntry]:
         """List all access entries.
@@ -243,10 +249,10 @@ class AccessControlMethods:
             All users, API keys, role members, ACLs and quotas, without secrets.
         """
         request = pb.DescribeAccessRequest()
-        call = partial(
+        fetch_page = partial(
             self._metadata.call_any_node, request, pb.DescribeAccessResponse, idempotent=True
         )
-        pages = await fetch_all_pages(request, call)
+        pages = await fetch_all_pages(request, fetch_page)
         return [entry for page in pages for entry in _entries_from_proto(page.entries)]
 
     async def check_access(
@@ -280,27 +286,32 @@ class AccessControlMethods:
         Returns:
             The client's principal, login mechanism and roles.
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.WhoAmIRequest(), pb.WhoAmIResponse, idempotent=True
         )
-        return dataclass_from_proto(Identity, answer)
+        return dataclass_from_proto(Identity, response)
 
 
-def _entries_to_proto(name: str, entries: object) -> list[pb.AccessEntry]:
+def _entries_to_proto(argument_name: str, entries: object) -> list[pb.AccessEntry]:
     messages = []
-    for entry in checked_list(f"the entries to {name}", entries):
+    for entry in checked_list(f"the entries to {argument_name}", entries):
         if not isinstance(entry, AccessEntry):
-            raise TypeError(f"{name} has {entry!r}; give User, ApiKey, RoleMember, Acl or Quota")
+            raise TypeError(
+                f"{argument_name} has {entry!r}; give User, ApiKey, RoleMember, Acl or Quota"
+            )
         try:
             messages.append(mapping.access_entry_to_proto(entry))
         except (TypeError, ValueError, KeyError, AttributeError) as error:
             raise ValueError(
-                f"{name} has an entry {type(entry).__name__} with a field of a wrong type or range:"
+                f"{argument_name} has an entry {type(entry).__name__} with a field of a wrong type or range:"
                 f" {error}"
             ) from None
     return messages
 
 
 def _entries_from_proto(messages: Iterable[pb.AccessEntry]) -> tuple[AccessEntry, ...]:
-    """Convert entries from protobuf, skipping kinds that only newer nodes know."""
+    """Convert access entries, such as users and ACLs, from protobuf messages.
+
+    Kinds of entries that only newer nodes know are skipped.
+    """
     return tuple(filter(None, map(mapping.access_entry_from_proto, messages)))

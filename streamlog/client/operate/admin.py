@@ -65,7 +65,7 @@ if TYPE_CHECKING:
 
 PAGE_SIZE: Final = 1_000
 UNKNOWN_TOPIC_PAUSE_MS: Final = 20
-_ROLES: Final = {
+_REPLICA_ROLE_NAMES: Final = {
     int(pb.REPLICA_ROLE_LEADER): "leader",
     int(pb.REPLICA_ROLE_FOLLOWER): "follower",
     int(pb.REPLICA_ROLE_LEARNER): "learner",
@@ -566,7 +566,10 @@ class Admin(
         self._coordinator_router = CoordinatorRouter(self._metadata)
         self._clock = self._metadata.environment.clock
         self._created_topics: dict[str, None] = {}
-        """The topics that this object created. Other nodes may learn of them a moment later."""
+        """The names of the topics that this `Admin` created, whose lookup it retries if they are unknown.
+
+        Other nodes may learn of a new topic a moment later.
+        """
 
     async def __aenter__(self) -> Self:
         return self
@@ -616,7 +619,7 @@ class Admin(
             ```
         """
         check_text(name=name)
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.CreateTopicRequest(
                 name=name,
                 partition_count=checked_uint32("partitions", partitions),
@@ -629,7 +632,7 @@ class Admin(
         )
         if not validate_only:
             self._created_topics[name] = None
-        return _topic_from_proto(answer.topic)
+        return _topic_from_proto(response.topic)
 
     async def alter_topic(
         self,
@@ -660,7 +663,7 @@ class Admin(
             TopicUnknown: The topic does not exist.
         """
         check_text(name=name)
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.AlterTopicRequest(
                 name=name,
                 set=checked_settings(config),
@@ -671,7 +674,7 @@ class Admin(
             pb.AlterTopicResponse,
             idempotent=validate_only,
         )
-        return dict(answer.config)
+        return dict(response.config)
 
     async def add_partitions(
         self, name: str, partitions: int, *, validate_only: bool = False
@@ -690,7 +693,7 @@ class Admin(
             TopicUnknown: The topic does not exist.
         """
         check_text(name=name)
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.AddPartitionsRequest(
                 name=name,
                 partition_count=checked_uint32("partitions", partitions),
@@ -699,7 +702,7 @@ class Admin(
             pb.AddPartitionsResponse,
             idempotent=False,
         )
-        return _topic_from_proto(answer.topic)
+        return _topic_from_proto(response.topic)
 
     async def delete_topic(self, name: str) -> None:
         """Delete a topic and all its records.
@@ -723,10 +726,10 @@ class Admin(
             A summary of each topic, sorted by name.
         """
         request = pb.ListTopicsRequest(page_size=PAGE_SIZE)
-        call = partial(
+        fetch_page = partial(
             self._metadata.call_any_node, request, pb.ListTopicsResponse, idempotent=True
         )
-        pages = await fetch_all_pages(request, call)
+        pages = await fetch_all_pages(request, fetch_page)
         return [
             dataclass_from_proto(TopicListing, topic) for page in pages for topic in page.topics
         ]
@@ -770,16 +773,16 @@ class Admin(
         Returns:
             The nodes, versions and counts, as the answering node sees them.
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.DescribeClusterRequest(), pb.DescribeClusterResponse, idempotent=True
         )
         nodes = tuple(
             dataclass_from_proto(
                 NodeDescription, node, condition=node_condition_from_proto(node.condition)
             )
-            for node in answer.nodes
+            for node in response.nodes
         )
-        return dataclass_from_proto(ClusterDescription, answer, nodes=nodes)
+        return dataclass_from_proto(ClusterDescription, response, nodes=nodes)
 
     async def list_offsets(
         self, partitions: Sequence[tuple[str, int]], position: OffsetTarget | datetime
@@ -803,18 +806,23 @@ class Admin(
         checked_partitions = topic_partitions(partitions)
 
         async def look_up() -> dict[TopicPartition, OffsetAtTime]:
-            ids = await self._metadata.partition_ids(checked_partitions)
-            lookup_results = await self._offset_lookup.find_offsets(list(ids.values()), position)
-            return dict(zip(ids, lookup_results, strict=True))
+            partition_ids = await self._metadata.partition_ids(checked_partitions)
+            lookup_results = await self._offset_lookup.find_offsets(
+                list(partition_ids.values()), position
+            )
+            return dict(zip(partition_ids, lookup_results, strict=True))
 
         return await self._metadata.retry_if_topic_recreated(look_up)
 
     async def _look_up_records(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
     ) -> dict[TopicPartition, RecordAtOffset]:
-        """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
-        ids = await self._metadata.partition_ids(list(offsets))
-        return await self._offset_lookup.records_at(ids, offsets, timeout_ms)
+        """Look up the offset and timestamp of the first record at or after each given offset.
+
+        Partitions whose leaders do not answer within `timeout_ms` are left out. Raises ClientError.
+        """
+        partition_ids = await self._metadata.partition_ids(list(offsets))
+        return await self._offset_lookup.records_at(partition_ids, offsets, timeout_ms)
 
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
         """Permanently delete the oldest records of partitions.
@@ -837,10 +845,10 @@ class Admin(
             topic_partition: checked_offset(offset)
             for topic_partition, offset in checked_partition_mapping("before", before).items()
         }
-        ids = await self._metadata.partition_ids(offsets)
+        partition_ids = await self._metadata.partition_ids(offsets)
         trims = {
-            ids[topic_partition]: log_service_pb2.PartitionTrim(
-                topic_id=ids[topic_partition][0],
+            partition_ids[topic_partition]: log_service_pb2.PartitionTrim(
+                topic_id=partition_ids[topic_partition][0],
                 partition=topic_partition.partition,
                 before_offset=offset,
             )
@@ -849,7 +857,7 @@ class Admin(
         results = await self._leaders.each(trims, _trim_at_leader)
         return {
             topic_partition: results[partition_id].start_offset
-            for topic_partition, partition_id in ids.items()
+            for topic_partition, partition_id in partition_ids.items()
         }
 
     async def describe_node(self, address: str, topic: str = "") -> NodeReplicas:
@@ -863,15 +871,15 @@ class Admin(
             The node's replicas and its free disk space.
         """
         check_text(topic=topic)
-        answer = await self._describe_stored_replicas(
+        response = await self._describe_stored_replicas(
             address, pb.DescribeReplicasRequest(topic=topic)
         )
         replicas = tuple(
             dataclass_from_proto(
                 ReplicaDescription,
                 replica,
-                node_id=answer.node_id,
-                role=_ROLES.get(replica.role, "unknown"),
+                node_id=response.node_id,
+                role=_REPLICA_ROLE_NAMES.get(replica.role, "unknown"),
                 segments=replica.segment_count,
                 tier=dataclass_from_proto(ReplicaTier, replica.tier)
                 if replica.HasField("tier")
@@ -883,9 +891,9 @@ class Admin(
                 if replica.HasField("transactions")
                 else None,
             )
-            for replica in answer.replicas
+            for replica in response.replicas
         )
-        return NodeReplicas(answer.node_id, answer.disk_free_bytes, replicas)
+        return NodeReplicas(response.node_id, response.disk_free_bytes, replicas)
 
     async def describe_damage(self, address: str) -> NodeDamage:
         """Ask one node for its unrepaired damage and its other problems.
@@ -925,7 +933,7 @@ class Admin(
     ) -> pb.DescribeReplicasResponse:
         """Ask one node to describe its replicas, and retry while a quota throttles the call."""
         policy = self._metadata.policy
-        retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
+        retry_budget = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:
             try:
                 return await self._connection_to(address).unary(
@@ -933,7 +941,7 @@ class Admin(
                 )
             except ClientError as error:
                 is_throttled = error.reason == Reason.QUOTA_EXCEEDED.name
-                if not (is_throttled and await retries.pause(error.retry_after_ms)):
+                if not (is_throttled and await retry_budget.pause(error.retry_after_ms)):
                     raise
 
     def _connection_to(self, address: str) -> NodeConnection:
@@ -957,16 +965,16 @@ class Admin(
             with suppress(PermissionDenied):  # This call only detects a misspelt name.
                 await self.describe_topic(topic)
         live_nodes = [node for node in (await self.describe_cluster()).nodes if node.live]
-        answers = await asyncio.gather(
+        replicas_or_errors = await asyncio.gather(
             *(self.describe_node(node.address, topic) for node in live_nodes),
             return_exceptions=True,
         )
         replicas: list[ReplicaDescription] = []
-        for answer in answers:
-            if isinstance(answer, NodeReplicas):
-                replicas += answer.replicas
-            elif not isinstance(answer, ClientError):
-                raise answer
+        for replicas_or_error in replicas_or_errors:
+            if isinstance(replicas_or_error, NodeReplicas):
+                replicas += replicas_or_error.replicas
+            elif not isinstance(replicas_or_error, ClientError):
+                raise replicas_or_error
         return sorted(
             replicas, key=lambda replica: (replica.topic, replica.partition, replica.node_id)
         )
@@ -998,7 +1006,7 @@ class Admin(
         """
         check_text(topic=topic, accept_data_loss=accept_data_loss)
         connection = self._connection_to(address)
-        answer = await connection.unary(
+        response = await connection.unary(
             pb.ForceRecoverPartitionRequest(
                 topic=topic,
                 partition=checked_uint32("partition", partition),
@@ -1009,7 +1017,7 @@ class Admin(
             pb.ForceRecoverResponse,
             self._metadata.policy.request_timeout_ms,
         )
-        return _recovery_from_proto(answer)
+        return _recovery_from_proto(response)
 
     async def force_recover_cluster(
         self, address: str, *, accept_data_loss: str = "", dry_run: bool = False
@@ -1049,16 +1057,18 @@ class Admin(
         )
 
 
-def _recovery_from_proto(answer: pb.ForceRecoverResponse) -> Recovery:
+def _recovery_from_proto(response: pb.ForceRecoverResponse) -> Recovery:
     return dataclass_from_proto(
         Recovery,
-        answer,
-        survivor=dataclass_from_proto(RecoveryMember, answer.survivor),
+        response,
+        survivor=dataclass_from_proto(RecoveryMember, response.survivor),
         left_behind=tuple(
-            dataclass_from_proto(RecoveryMember, member) for member in answer.left_behind
+            dataclass_from_proto(RecoveryMember, member) for member in response.left_behind
         ),
-        other_nodes=tuple(dataclass_from_proto(RecoveryNode, node) for node in answer.other_nodes),
-        end_slot=answer.end_slot,
+        other_nodes=tuple(
+            dataclass_from_proto(RecoveryNode, node) for node in response.other_nodes
+        ),
+        end_slot=response.end_slot,
     )
 
 

@@ -22,7 +22,7 @@ from streamlog.v1 import log_service_pb2 as pb
 from streamlog.v1.access_service_pb2 import WhoAmIRequest, WhoAmIResponse
 
 ANSWER_TIMEOUT_MS: Final = 5_000.0
-"""A node that does not answer within this time is reported as away."""
+"""How long to wait for a node's erasure status, before the report lists the node as "away"."""
 
 
 class ErasureMethods:
@@ -69,10 +69,12 @@ class ErasureMethods:
             reference, encoded_keys
         ):
             raise ValueError(problem)
-        cluster = await self._fetch_topic_metadata(topic_name(topic))
-        topic_id = cluster.topics[0].topic_id
-        partition_count = len(cluster.topics[0].partitions)
-        user = await self._metadata.call_any_node(WhoAmIRequest(), WhoAmIResponse, idempotent=True)
+        metadata_response = await self._fetch_topic_metadata(topic_name(topic))
+        topic_id = metadata_response.topics[0].topic_id
+        partition_count = len(metadata_response.topics[0].partitions)
+        identity = await self._metadata.call_any_node(
+            WhoAmIRequest(), WhoAmIResponse, idempotent=True
+        )
 
         async def order(
             leader: NodeConnection, numbers: Sequence[int], timeout_ms: float
@@ -85,19 +87,22 @@ class ErasureMethods:
             partition_count = max(partition_count, response.partition_count)
             return response.results
 
-        orders: list[pb.ErasureOrdered] = []
+        erasure_orders: list[pb.ErasureOrdered] = []
         while (
-            len(orders) < partition_count
+            len(erasure_orders) < partition_count
         ):  # A leader may know of partitions that were just added.
             await self._metadata.topic(topic, partitions=partition_count)
             pending_partitions = {
-                (topic_id, number): number for number in range(len(orders), partition_count)
+                (topic_id, partition_number): partition_number
+                for partition_number in range(len(erasure_orders), partition_count)
             }
             results = await self._leaders.each(pending_partitions, order)
-            orders += [results[partition] for partition in pending_partitions]
+            erasure_orders += [results[partition] for partition in pending_partitions]
         now_ms = self._metadata.environment.clock.wall_ms()
-        receipt = ErasureReceipt.of(cluster.cluster_id, topic_id, now_ms, len(encoded_keys), orders)
-        return receipt._replace(ordered_by=user.principal, reference=reference).encode()
+        receipt = ErasureReceipt.of(
+            metadata_response.cluster_id, topic_id, now_ms, len(encoded_keys), erasure_orders
+        )
+        return receipt._replace(ordered_by=identity.principal, reference=reference).encode()
 
     async def check_erasure(self, topic: str, receipt: str) -> ErasureReport:
         """Ask every node whether it still holds anything that an erasure removes.
@@ -134,41 +139,48 @@ class ErasureMethods:
 
         With `finish`, the nodes also drop their cached records and begin to purge their journals.
         """
-        cluster = await self._fetch_topic_metadata(topic)
-        receipt.check(cluster.cluster_id, topic, cluster.topics[0].topic_id)
+        metadata_response = await self._fetch_topic_metadata(topic)
+        receipt.check(metadata_response.cluster_id, topic, metadata_response.topics[0].topic_id)
         request = pb.DescribeErasureRequest(
             topic=topic, topic_id=receipt.topic_id, orders=receipt.orders(), finish=finish
         )
-        answers: ErasureResponses = {}
+        responses_by_node_id: ErasureResponses = {}
 
         async def ask(node: pb.Node) -> None:
             try:
                 async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # This includes a login.
-                    answer = await self._metadata.connections.to(node.address).unary(
+                    response = await self._metadata.connections.to(node.address).unary(
                         request, pb.DescribeErasureResponse, ANSWER_TIMEOUT_MS
                     )
             except ClientError as error:
-                answers[node.node_id] = _describe_node_failure(error)
+                responses_by_node_id[node.node_id] = _describe_node_failure(error)
             except TimeoutError:
-                answers[node.node_id] = f"it did not answer within {ANSWER_TIMEOUT_MS / 1_000:g} s"
+                responses_by_node_id[node.node_id] = (
+                    f"it did not answer within {ANSWER_TIMEOUT_MS / 1_000:g} s"
+                )
             else:
-                impostor = f"node {answer.node_id} answered at its address"
-                answers[node.node_id] = answer if answer.node_id == node.node_id else impostor
+                wrong_node_message = f"node {response.node_id} answered at its address"
+                responses_by_node_id[node.node_id] = (
+                    response if response.node_id == node.node_id else wrong_node_message
+                )
 
-        await asyncio.gather(*map(ask, cluster.nodes))
+        await asyncio.gather(*map(ask, metadata_response.nodes))
         return build_erasure_report(
-            cluster, receipt, answers, self._metadata.environment.clock.wall_ms()
+            metadata_response,
+            receipt,
+            responses_by_node_id,
+            self._metadata.environment.clock.wall_ms(),
         )
 
     async def _fetch_topic_metadata(self, topic: str) -> pb.GetMetadataResponse:
         await self._metadata.topic(topic)  # This waits for a topic that was just created.
         request = pb.GetMetadataRequest(topics=[topic])
-        cluster = await self._metadata.call_any_node(
+        metadata_response = await self._metadata.call_any_node(
             request, pb.GetMetadataResponse, idempotent=True
         )
-        if cluster.topics[0].HasField("error"):
-            raise error_from_proto(cluster.topics[0].error)
-        return cluster
+        if metadata_response.topics[0].HasField("error"):
+            raise error_from_proto(metadata_response.topics[0].error)
+        return metadata_response
 
 
 def _describe_node_failure(error: ClientError) -> str:

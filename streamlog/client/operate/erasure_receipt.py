@@ -1,7 +1,8 @@
-"""Encodes the receipt of an erasure, with which its progress can be checked at any later time.
+"""Encodes the receipt of an erasure, which is the permanent removal of some keys' records.
 
-A receipt is `e1-` followed by the zlib-compressed JSON list of the fields of `ErasureReceipt`, in URL-safe
-Base64 without padding. The checksum of zlib matters: a mistyped position could otherwise make an
+With the receipt, the erasure's progress can be checked at any later time. A receipt is `e1-`
+followed by the zlib-compressed JSON list of the fields of `ErasureReceipt`, in URL-safe Base64
+without padding. The checksum of zlib matters: a mistyped log position could otherwise make an
 unfinished erasure look complete. It is no signature, so a receipt does not prove who made it.
 """
 
@@ -15,9 +16,9 @@ from typing import Final, NamedTuple
 
 from streamlog.v1.log_service_pb2 import ErasureOrdered
 
-_PREFIX: Final = "e1-"
+_RECEIPT_PREFIX: Final = "e1-"
 _DECODED_BYTES_MAX: Final = 1 << 20
-_NUMBER_LIMIT: Final = 1 << 64
+_RECEIPT_INTEGER_LIMIT: Final = 1 << 64
 _TIME_LIMIT_MS: Final = 1 << 47
 
 
@@ -57,16 +58,18 @@ class ErasureReceipt(NamedTuple):
     def encode(self) -> str:
         """Return the receipt as text."""
         compressed_json = zlib.compress(json.dumps(self, separators=(",", ":")).encode(), 9)
-        return _PREFIX + base64.urlsafe_b64encode(compressed_json).decode().rstrip("=")
+        return _RECEIPT_PREFIX + base64.urlsafe_b64encode(compressed_json).decode().rstrip("=")
 
     @classmethod
     def decode(cls, text: str) -> ErasureReceipt:
         """Parse the text of a receipt. Raises ValueError."""
         decompressor = zlib.decompressobj()
         try:
-            compressed_json = base64.urlsafe_b64decode(text.strip().removeprefix(_PREFIX) + "==")
+            compressed_json = base64.urlsafe_b64decode(
+                text.strip().removeprefix(_RECEIPT_PREFIX) + "=="
+            )
             receipt = cls(*json.loads(decompressor.decompress(compressed_json, _DECODED_BYTES_MAX)))
-            numbers: list[object] = [
+            integer_fields: list[object] = [
                 receipt.cluster_checksum,
                 receipt.topic_id,
                 receipt.ordered_at_ms,
@@ -75,13 +78,14 @@ class ErasureReceipt(NamedTuple):
                 *receipt.recovery_epochs,
             ]
             if (counts := [receipt.records_found, receipt.unmatched_key_count]) != [None, None]:
-                numbers += counts
+                integer_fields += counts
             if (
                 decompressor.eof
                 and isinstance(receipt.ordered_by, str)
                 and isinstance(receipt.reference, str)
                 and all(
-                    isinstance(number, int) and 0 <= number < _NUMBER_LIMIT for number in numbers
+                    isinstance(number, int) and 0 <= number < _RECEIPT_INTEGER_LIMIT
+                    for number in integer_fields
                 )
                 and receipt.ordered_at_ms < _TIME_LIMIT_MS
                 and receipt.orders()
@@ -90,7 +94,7 @@ class ErasureReceipt(NamedTuple):
         except (ValueError, TypeError, RecursionError, zlib.error):
             pass
         raise ValueError(
-            f"that is not the receipt of an erasure; a receipt begins with {_PREFIX!r}, and must be"
+            f"that is not the receipt of an erasure; a receipt begins with {_RECEIPT_PREFIX!r}, and must be"
             " copied completely"
         )
 

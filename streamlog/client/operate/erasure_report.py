@@ -1,7 +1,7 @@
-"""Combines the nodes' answers about an erasure into a report.
+"""Combines the nodes' progress in erasing some keys' records into one `ErasureReport`.
 
 Invariant: the report is complete only if every node of the cluster has answered. A node without a
-replica counts too, because it may have been away while a replica was moved off it.
+replica counts too, because it may have been down while a replica was moved off it.
 """
 
 from __future__ import annotations
@@ -15,9 +15,9 @@ from streamlog.model.text import join_first_few
 from streamlog.v1 import log_service_pb2 as pb
 
 ErasureResponses = dict[int, pb.DescribeErasureResponse | str]
-"""Each node's response, or why there is none."""
+"""Each node's response about an erasure by node id, or a text that says why it gave none."""
 
-NOT_COVERED: Final = (
+COPIES_NOT_ERASED: Final = (
     "Records of these keys that were produced after the erasure was ordered.",
     "Records that have another key or none, even if their values or headers name the same subject.",
     "Copies in other topics, such as dead-letter topics and the output of stream processors.",
@@ -37,7 +37,7 @@ NOT_COVERED: Final = (
     ),
 )
 
-_STATES: Final = {
+_ERASURE_STATE_NAMES: Final = {
     int(pb.ERASURE_STATE_ERASED): "erased",
     int(pb.ERASURE_STATE_BEHIND): "behind",
     int(pb.ERASURE_STATE_REWRITING): "rewriting",
@@ -45,7 +45,7 @@ _STATES: Final = {
     int(pb.ERASURE_STATE_DAMAGED): "damaged",
     int(pb.ERASURE_STATE_RECOVERED): "recovered",
 }
-_STATES_LACKING_THE_ORDER: Final = (pb.ERASURE_STATE_BEHIND, pb.ERASURE_STATE_DAMAGED)
+_STATES_WITHOUT_ERASURE_ORDER: Final = (pb.ERASURE_STATE_BEHIND, pb.ERASURE_STATE_DAMAGED)
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,7 +127,7 @@ class ErasureReport:
     receipt: str
     replicas: tuple[ReplicaErasure, ...]
     nodes: tuple[NodeErasure, ...]
-    not_covered: tuple[str, ...] = NOT_COVERED
+    not_covered: tuple[str, ...] = COPIES_NOT_ERASED
 
 
 def build_erasure_report(
@@ -139,8 +139,8 @@ def build_erasure_report(
     """
     topic = cluster.topics[0]
     addresses = {node.node_id: node.address for node in cluster.nodes}
-    for answer in list(answers.values()):
-        for node_id in () if isinstance(answer, str) else answer.known_node_ids:
+    for response in list(answers.values()):
+        for node_id in () if isinstance(response, str) else response.known_node_ids:
             answers.setdefault(node_id, "it was not asked, because not all nodes know it yet")
     replicas = tuple(_replica_erasure_states(topic.partitions[: len(receipt.positions)], answers))
     nodes = tuple(
@@ -167,45 +167,56 @@ def build_erasure_report(
 
 
 def _replica_erasure_states(
-    partitions: Sequence[pb.PartitionMetadata], answers: ErasureResponses
+    partitions: Sequence[pb.PartitionMetadata], responses_by_node_id: ErasureResponses
 ) -> Iterator[ReplicaErasure]:
-    """Yield the erasure's state on each assigned replica, and on any other that a node reports."""
-    states: dict[tuple[int, int], str] = {}
+    """Yield the state of a key erasure on each replica of these partitions.
+
+    This covers the replicas that the metadata assigns, and any other replica that a node reports.
+    """
+    states_by_replica: dict[tuple[int, int], str] = {}
     for partition in partitions:
         for node_id in (*partition.replica_node_ids, *partition.leaving_node_ids):
-            if isinstance(answers.get(node_id, ""), str):
-                states[partition.partition, node_id] = "away"
+            if isinstance(responses_by_node_id.get(node_id, ""), str):
+                states_by_replica[partition.partition, node_id] = "away"
             elif node_id in partition.replica_node_ids:
-                states[partition.partition, node_id] = "missing"
-    offsets: dict[int, int] = {}
-    for node_id, answer in answers.items():
-        for replica in () if isinstance(answer, str) else answer.replicas:
-            state = "remote" if replica.waits_for_store else _STATES.get(replica.state, "unknown")
-            states[replica.partition, node_id] = (
+                states_by_replica[partition.partition, node_id] = "missing"
+    before_offsets_by_partition: dict[int, int] = {}
+    for node_id, response in responses_by_node_id.items():
+        for replica in () if isinstance(response, str) else response.replicas:
+            state = (
+                "remote"
+                if replica.waits_for_store
+                else _ERASURE_STATE_NAMES.get(replica.state, "unknown")
+            )
+            states_by_replica[replica.partition, node_id] = (
                 "waiting" if replica.waits_for_transaction else state
             )
-            offsets[replica.partition] = replica.before_offset
-    for (number, node_id), state in sorted(states.items()):
-        yield ReplicaErasure(number, node_id, state, offsets.get(number))
+            before_offsets_by_partition[replica.partition] = replica.before_offset
+    for (partition_number, node_id), state in sorted(states_by_replica.items()):
+        yield ReplicaErasure(
+            partition_number, node_id, state, before_offsets_by_partition.get(partition_number)
+        )
 
 
-def _node_erasure_state(answer: pb.DescribeErasureResponse | str) -> tuple[str, str]:
-    if isinstance(answer, str):
-        return "away", answer
-    if answer.unknown_directories:
+def _node_erasure_state(response_or_failure: pb.DescribeErasureResponse | str) -> tuple[str, str]:
+    if isinstance(response_or_failure, str):
+        return "away", response_or_failure
+    if response_or_failure.unknown_directories:
         return "blocked", (
-            f"it has logs of unknown topics in {join_first_few(answer.unknown_directories)}; inspect and"
+            f"it has logs of unknown topics in {join_first_few(response_or_failure.unknown_directories)}; inspect and"
             " delete those directories"
         )
-    if answer.disk_full and any(
-        replica.state != pb.ERASURE_STATE_ERASED for replica in answer.replicas
+    if response_or_failure.disk_full and any(
+        replica.state != pb.ERASURE_STATE_ERASED for replica in response_or_failure.replicas
     ):
         return "blocked", "its disk is full, and rewriting a replica needs space"
-    if answer.deleting_replicas:
+    if response_or_failure.deleting_replicas:
         return "deleting", "it is deleting the files of a former replica"
-    if not answer.journal_purged:
-        waiting_for = answer.journal_waiting_for or "its turn"
+    if not response_or_failure.journal_purged:
+        waiting_for = response_or_failure.journal_waiting_for or "its turn"
         return "purging", f"the purge of its journal is waiting for {waiting_for}"
-    if any(replica.state in _STATES_LACKING_THE_ORDER for replica in answer.replicas):
+    if any(
+        replica.state in _STATES_WITHOUT_ERASURE_ORDER for replica in response_or_failure.replicas
+    ):
         return "purging", "the purge of its journal is waiting for its replicas to get the order"
     return "clean", ""

@@ -69,14 +69,20 @@ class GroupAdminMethods:
         Returns:
             A summary of each consumer group, sorted by name.
         """
-        retries = RetryBudget(self._metadata.environment, self._metadata.policy.total_timeout_ms)
+        retry_budget = RetryBudget(
+            self._metadata.environment, self._metadata.policy.total_timeout_ms
+        )
         while True:
             live_nodes = await fetch_live_nodes(self._metadata)
-            answers = await asyncio.gather(
+            listings_or_errors = await asyncio.gather(
                 *(self._list_groups_at_node(*node) for node in live_nodes.items()),
                 return_exceptions=True,
             )
-            failures = [answer for answer in answers if isinstance(answer, BaseException)]
+            failures = [
+                node_listing
+                for node_listing in listings_or_errors
+                if isinstance(node_listing, BaseException)
+            ]
             if not failures:
                 break
             pause_ms = 0
@@ -84,10 +90,10 @@ class GroupAdminMethods:
                 if not isinstance(failure, ClientError) or not failure.retriable:
                     raise failure
                 pause_ms = max(pause_ms, failure.retry_after_ms)
-            if not await retries.pause(pause_ms):
+            if not await retry_budget.pause(pause_ms):
                 raise failures[0]
         groups_by_name: dict[str, GroupListing] = {}
-        for answer in answers:
+        for answer in listings_or_errors:
             assert isinstance(answer, list)
             for group in answer:
                 previous_group = groups_by_name.get(group.name)
@@ -144,8 +150,10 @@ class GroupAdminMethods:
             }
         )
         look_up = partial(self._oldest_unread_records, all_partitions, committed_offsets)
-        records = await self._metadata.retry_if_topic_recreated(look_up) if lag else {}
-        wall_ms = self._metadata.environment.clock.wall_ms()
+        oldest_unread_records = (
+            await self._metadata.retry_if_topic_recreated(look_up) if lag else {}
+        )
+        now_unix_ms = self._metadata.environment.clock.wall_ms()
         return GroupDescription(
             response.summary.group,
             group_phase_from_proto(response.summary.phase),
@@ -159,8 +167,8 @@ class GroupAdminMethods:
                     topic_partition,
                     owners_by_partition.get(topic_partition, ""),
                     committed_offsets.get(topic_partition),
-                    records.get(topic_partition),
-                    wall_ms,
+                    oldest_unread_records.get(topic_partition),
+                    now_unix_ms,
                     self._metadata.known_topic(topic_partition.topic),
                 )
                 for topic_partition in all_partitions
@@ -237,19 +245,21 @@ class GroupAdminMethods:
             ```
         """
         check_text(name=name)
-        positions = {
+        checked_offsets = {
             topic_partition: checked_int("offset", offset, -OFFSET_MAX, OFFSET_MAX)
             for topic_partition, offset in checked_partition_mapping("offsets", offsets).items()
         }
-        ids = await self._metadata.partition_ids(positions)
-        if not ids:
+        partition_ids = await self._metadata.partition_ids(checked_offsets)
+        if not partition_ids:
             raise ValueError("offsets is empty; give an offset for at least one partition")
-        await self._check_offsets_in_range(ids, positions)
+        await self._check_offsets_in_range(partition_ids, checked_offsets)
         group_offsets = [
             pb.GroupOffset(
-                topic_id=ids[topic_partition][0], partition=topic_partition.partition, offset=offset
+                topic_id=partition_ids[topic_partition][0],
+                partition=topic_partition.partition,
+                offset=offset,
             )
-            for topic_partition, offset in positions.items()
+            for topic_partition, offset in checked_offsets.items()
         ]
         try:
             response = await self._coordinator_router.call(
@@ -287,14 +297,14 @@ class GroupAdminMethods:
             ValueError: A partition does not exist.
         """
         check_text(name=name)
-        ids = await self._metadata.partition_ids(topic_partitions(partitions))
+        partition_ids = await self._metadata.partition_ids(topic_partitions(partitions))
         response = await self._coordinator_router.call(
             name,
             pb.DeleteOffsetsRequest(
                 group=name,
                 partitions=[
                     pb.GroupPartition(topic_id=topic_id, partition=partition)
-                    for topic_id, partition in ids.values()
+                    for topic_id, partition in partition_ids.values()
                 ],
             ),
             pb.DeleteOffsetsResponse,
@@ -316,19 +326,19 @@ class GroupAdminMethods:
             GroupInUse: It has members.
         """
         check_text(name=name)
-        answer = await self._coordinator_router.call(
+        response = await self._coordinator_router.call(
             name, pb.DeleteGroupRequest(group=name), pb.DeleteGroupResponse, idempotent=False
         )
-        return answer.deleted_count
+        return response.deleted_count
 
     # Calls to the nodes.
 
     async def _list_groups_at_node(self, address: str, node_id: int) -> list[GroupListing]:
         request = pb.ListGroupsRequest(page_size=PAGE_SIZE)
-        node = self._metadata.connections.to(address)
+        connection = self._metadata.connections.to(address)
         timeout_ms = self._metadata.policy.request_timeout_ms
-        call = partial(node.unary, request, pb.ListGroupsResponse, timeout_ms)
-        pages = await fetch_all_pages(request, call)
+        fetch_page = partial(connection.unary, request, pb.ListGroupsResponse, timeout_ms)
+        pages = await fetch_all_pages(request, fetch_page)
         return [
             group_listing_from_proto(summary, node_id) for page in pages for summary in page.groups
         ]
@@ -340,8 +350,10 @@ class GroupAdminMethods:
 
     async def _fetch_all_offsets(self, name: str) -> list[pb.GroupOffset]:
         request = pb.FetchOffsetsRequest(group=name, page_size=PAGE_SIZE)
-        call = partial(self._coordinator_router.call, name, request, pb.FetchOffsetsResponse)
-        return [offset for page in await fetch_all_pages(request, call) for offset in page.offsets]
+        fetch_page = partial(self._coordinator_router.call, name, request, pb.FetchOffsetsResponse)
+        return [
+            offset for page in await fetch_all_pages(request, fetch_page) for offset in page.offsets
+        ]
 
     async def _oldest_unread_records(
         self,
@@ -355,10 +367,10 @@ class GroupAdminMethods:
         partitions_by_topic: dict[str, list[TopicPartition]] = {}
         for topic_partition in partitions:
             partitions_by_topic.setdefault(topic_partition.topic, []).append(topic_partition)
-        ids: dict[TopicPartition, tuple[int, int]] = {}
+        partition_ids: dict[TopicPartition, tuple[int, int]] = {}
         for partitions_of_topic in partitions_by_topic.values():
             try:
-                ids |= await self._metadata.partition_ids(partitions_of_topic)
+                partition_ids |= await self._metadata.partition_ids(partitions_of_topic)
             except (TopicUnknown, PermissionDenied, ValueError):
                 continue  # The topic is deleted, too new for this node, or denied to this user.
             except ClientError as error:
@@ -368,19 +380,19 @@ class GroupAdminMethods:
             topic_partition: committed_offsets[topic_partition].offset
             if topic_partition in committed_offsets
             else 0
-            for topic_partition in ids
+            for topic_partition in partition_ids
         }
-        return await self._offset_lookup.records_at(ids, offsets, LAG_TIMEOUT_MS)
+        return await self._offset_lookup.records_at(partition_ids, offsets, LAG_TIMEOUT_MS)
 
     async def _check_offsets_in_range(
         self,
-        ids: Mapping[TopicPartition, tuple[int, int]],
+        partition_ids: Mapping[TopicPartition, tuple[int, int]],
         offsets: Mapping[TopicPartition, int],
     ) -> None:
-        starts = await self._offset_lookup.find_offsets(list(ids.values()), "earliest")
-        ends = await self._offset_lookup.find_offsets(list(ids.values()), "latest")
+        starts = await self._offset_lookup.find_offsets(list(partition_ids.values()), "earliest")
+        ends = await self._offset_lookup.find_offsets(list(partition_ids.values()), "latest")
         for topic_partition, offset, start, end in zip(
-            ids, offsets.values(), starts, ends, strict=True
+            partition_ids, offsets.values(), starts, ends, strict=True
         ):
             if not start.offset <= offset <= end.offset:
                 raise local_error(

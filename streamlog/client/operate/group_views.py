@@ -22,7 +22,7 @@ class GroupPhase(StrEnum):
     EMPTY = "empty"
     """The consumer group has no members."""
     STABLE = "stable"
-    """Every member owns its target partitions."""
+    """Every member owns the partitions that it should own, so no rebalance is in progress."""
     RECONCILING = "reconciling"
     """Partitions are moving from one member to another."""
     UNKNOWN = "unknown"
@@ -33,11 +33,11 @@ class MemberPhase(StrEnum):
     """The state of one member of a consumer group."""
 
     STABLE = "stable"
-    """The member owns its target partitions."""
+    """The member owns all the partitions that it should own."""
     REVOKING = "revoking"
     """The member must give up partitions, and gets no new ones until it has."""
     WAITING = "waiting"
-    """The member waits for others to give up its target partitions."""
+    """The member waits for other members to give up the partitions that it should own."""
     UNKNOWN = "unknown"
     """The node reported a state that this client does not know."""
 
@@ -203,7 +203,7 @@ class GroupPartitionLag:
 
     @property
     def lag_is_upper_bound(self) -> bool:
-        """Whether `lag_records` may include offsets that have no record for a committed reader."""
+        """Whether `lag_records` may be too high, because it counts offsets of removed or aborted records."""
         return bool(self.lag_records) and (self.compacted or self.has_holes)
 
 
@@ -317,7 +317,7 @@ class TopicNamesById:
         self._names = {topic.topic_id: topic.topic for topic in topics}
 
     def __getitem__(self, topic_id: int) -> str:
-        """Return a topic's name, or its id in parentheses if it has just been deleted."""
+        """Return the name of the topic with this id, or the id in parentheses if it was just deleted."""
         return self._names.get(topic_id, f"({topic_id})")
 
     def topic_partitions(

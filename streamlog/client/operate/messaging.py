@@ -35,16 +35,18 @@ class MessagingAdminMethods:
     _metadata: ClusterMetadata
 
     async def _call_messaging_service(
-        self, request: Message, response: type[ResponseT], *, idempotent: bool = True
+        self, request: Message, response_class: type[ResponseT], *, idempotent: bool = True
     ) -> ResponseT:
         return await self._metadata.call_any_node(
-            request, response, idempotent=idempotent, wait_ms=COORDINATOR_WAIT_MS
+            request, response_class, idempotent=idempotent, wait_ms=COORDINATOR_WAIT_MS
         )
 
     async def _fetch_messaging_pages(
-        self, request: Message, page: type[ResponseT]
+        self, request: Message, response_class: type[ResponseT]
     ) -> list[ResponseT]:
-        return await fetch_all_pages(request, partial(self._call_messaging_service, request, page))
+        return await fetch_all_pages(
+            request, partial(self._call_messaging_service, request, response_class)
+        )
 
     async def describe_messaging(self) -> MessagingUsage:
         """Report how full the catalog of virtual hosts, exchanges, queues and bindings is.
@@ -96,10 +98,10 @@ class MessagingAdminMethods:
         """
         check_text(name=name)
         request = pb.DeleteVirtualHostRequest(vhost=name)
-        answer = await self._call_messaging_service(
+        response = await self._call_messaging_service(
             request, pb.DeleteVirtualHostResponse, idempotent=False
         )
-        return answer.deleted
+        return response.deleted
 
     async def list_exchanges(
         self, *, vhost: str | None = None, name: str | None = None
@@ -172,10 +174,10 @@ class MessagingAdminMethods:
         """
         check_text(name=name, vhost=vhost)
         request = pb.DeleteExchangeRequest(vhost=vhost, name=name, if_unused=if_unused)
-        answer = await self._call_messaging_service(
+        response = await self._call_messaging_service(
             request, pb.DeleteExchangeResponse, idempotent=False
         )
-        return answer.deleted
+        return response.deleted
 
     async def list_messaging_queues(
         self, *, vhost: str | None = None, name: str | None = None
@@ -241,8 +243,10 @@ class MessagingAdminMethods:
         """
         check_text(name=name, vhost=vhost)
         request = pb.PurgeMessagingQueueRequest(vhost=vhost, name=name)
-        response = pb.PurgeMessagingQueueResponse
-        return (await self._call_messaging_service(request, response, idempotent=False)).messages
+        response_class = pb.PurgeMessagingQueueResponse
+        return (
+            await self._call_messaging_service(request, response_class, idempotent=False)
+        ).messages
 
     async def delete_messaging_queue(
         self, name: str, *, vhost: str = "/", if_unused: bool = False, if_empty: bool = False
@@ -262,8 +266,10 @@ class MessagingAdminMethods:
         request = pb.DeleteMessagingQueueRequest(
             vhost=vhost, name=name, if_unused=if_unused, if_empty=if_empty
         )
-        response = pb.DeleteMessagingQueueResponse
-        return (await self._call_messaging_service(request, response, idempotent=False)).messages
+        response_class = pb.DeleteMessagingQueueResponse
+        return (
+            await self._call_messaging_service(request, response_class, idempotent=False)
+        ).messages
 
     async def list_bindings(
         self, *, vhost: str | None = None, kind: str | None = None, name: str | None = None
@@ -307,9 +313,11 @@ class MessagingAdminMethods:
         Returns:
             Whether the binding is new.
         """
-        ends = source, source_kind, destination, destination_kind
+        source_and_destination = source, source_kind, destination, destination_kind
         request = pb.DeclareBindingRequest(
-            binding=_binding_definition(vhost, *ends, key, _arguments_to_json(arguments))
+            binding=_binding_definition(
+                vhost, *source_and_destination, key, _arguments_to_json(arguments)
+            )
         )
         return (await self._call_messaging_service(request, pb.DeclareBindingResponse)).created
 
@@ -338,14 +346,16 @@ class MessagingAdminMethods:
         Returns:
             Whether it existed.
         """
-        ends = source, source_kind, destination, destination_kind
+        source_and_destination = source, source_kind, destination, destination_kind
         request = pb.DeleteBindingRequest(
-            binding=_binding_definition(vhost, *ends, key, _arguments_to_json(arguments))
+            binding=_binding_definition(
+                vhost, *source_and_destination, key, _arguments_to_json(arguments)
+            )
         )
-        answer = await self._call_messaging_service(
+        response = await self._call_messaging_service(
             request, pb.DeleteBindingResponse, idempotent=False
         )
-        return answer.deleted
+        return response.deleted
 
     async def list_connections(
         self, *, vhost: str | None = None
@@ -381,10 +391,10 @@ class MessagingAdminMethods:
         """
         check_text(connection_id=connection_id, reason=reason)
         request = pb.CloseConnectionRequest(connection_id=connection_id, reason=reason)
-        answer = await self._call_messaging_service(
+        response = await self._call_messaging_service(
             request, pb.CloseConnectionResponse, idempotent=False
         )
-        return answer.closed
+        return response.closed
 
     async def list_consumers(
         self, *, vhost: str | None = None, queue: str | None = None

@@ -19,7 +19,7 @@ from streamlog.client.operate.operations import fetch_live_nodes
 from streamlog.v1 import admin_service_pb2 as pb
 
 ANSWER_TIMEOUT_MS: Final = 1_000.0
-"""A node that does not answer within this time is left out."""
+"""How long to wait for a node's metric history, before that node is left out of the result."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -150,15 +150,15 @@ class MetricHistoryMethods:
 
         A login, permission or unknown-topic error is raised only if no node has answered.
         """
-        answers: dict[int, pb.GetMetricHistoryResponse] = {}
+        responses_by_node_id: dict[int, pb.GetMetricHistoryResponse] = {}
         refusals: list[ClientError] = []
 
         async def ask(address: str, node_id: int) -> None:
             try:
                 async with asyncio.timeout(ANSWER_TIMEOUT_MS / 1_000):  # This includes a login.
-                    answers[node_id] = await self._metadata.connections.to(address).unary(
-                        request, pb.GetMetricHistoryResponse, ANSWER_TIMEOUT_MS
-                    )
+                    responses_by_node_id[node_id] = await self._metadata.connections.to(
+                        address
+                    ).unary(request, pb.GetMetricHistoryResponse, ANSWER_TIMEOUT_MS)
             except (AuthenticationFailed, PermissionDenied, TopicUnknown) as refusal:
                 refusals.append(refusal)
             except (ClientError, TimeoutError):
@@ -167,14 +167,16 @@ class MetricHistoryMethods:
         await asyncio.gather(
             *(ask(*node) for node in (await fetch_live_nodes(self._metadata)).items())
         )
-        if refusals and not answers:
+        if refusals and not responses_by_node_id:
             raise refusals[0]
-        return answers
+        return responses_by_node_id
 
 
-def _series_from_responses(answers: dict[int, pb.GetMetricHistoryResponse]) -> list[Series]:
+def _series_from_responses(
+    responses_by_node_id: dict[int, pb.GetMetricHistoryResponse],
+) -> list[Series]:
     return [
-        Series(node_id, series.name, tuple(zip(answer.times_ms, series.values, strict=True)))
-        for node_id, answer in sorted(answers.items())
-        for series in answer.series
+        Series(node_id, series.name, tuple(zip(response.times_ms, series.values, strict=True)))
+        for node_id, response in sorted(responses_by_node_id.items())
+        for series in response.series
     ]

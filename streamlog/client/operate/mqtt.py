@@ -43,10 +43,10 @@ class MqttAdminMethods(MessagingAdminMethods):
         Returns:
             Whether the binding is new.
         """
-        ends = _binding_arguments(topic_filter, to_topic, from_topic)
+        binding_arguments = _binding_arguments(topic_filter, to_topic, from_topic)
         if topic_filter:
             _check_topic_filter(topic_filter)
-        return await self.declare_binding(**ends, vhost=vhost)
+        return await self.declare_binding(**binding_arguments, vhost=vhost)
 
     async def unbind_mqtt(
         self,
@@ -162,10 +162,10 @@ class MqttAdminMethods(MessagingAdminMethods):
         """
         check_text(client_id=client_id, user=user, vhost=vhost)
         request = pb.DeleteMqttSessionRequest(vhost=vhost, user=user, client_id=client_id)
-        answer = await self._call_messaging_service(
+        response = await self._call_messaging_service(
             request, pb.DeleteMqttSessionResponse, idempotent=False
         )
-        return answer.deleted
+        return response.deleted
 
     async def list_retained_messages(
         self,
@@ -220,9 +220,9 @@ class MqttAdminMethods(MessagingAdminMethods):
         request = pb.DeleteRetainedMessagesRequest(
             vhost=vhost, topic_filter=topic_filter, validate_only=validate_only
         )
-        response = pb.DeleteRetainedMessagesResponse
+        response_class = pb.DeleteRetainedMessagesResponse
         return (
-            await self._call_messaging_service(request, response, idempotent=validate_only)
+            await self._call_messaging_service(request, response_class, idempotent=validate_only)
         ).messages
 
     async def _fetch_entries_up_to(
@@ -246,12 +246,16 @@ def _unset_fields_as_none(message: Any, *fields: str) -> dict[str, None]:
     return {name: None for name in fields if not message.HasField(name)}
 
 
-def _check_topic_filter(text: str) -> None:
-    if (intended_filter := filter_of_pattern(to_amqp_wildcards(filter_of_pattern(text)))) != text:
-        form = "a NATS subject" if text.endswith(">") else "a binding key"
-        raise ValueError(f"{text!r} is written as {form}; the MQTT filter is {intended_filter!r}")
+def _check_topic_filter(topic_filter: str) -> None:
+    if (
+        intended_filter := filter_of_pattern(to_amqp_wildcards(filter_of_pattern(topic_filter)))
+    ) != topic_filter:
+        foreign_syntax_name = "a NATS subject" if topic_filter.endswith(">") else "a binding key"
+        raise ValueError(
+            f"{topic_filter!r} is written as {foreign_syntax_name}; the MQTT filter is {intended_filter!r}"
+        )
     try:
-        pattern_of_filter(text)
+        pattern_of_filter(topic_filter)
     except StreamlogError as error:
         raise ValueError(error.message) from None
 
@@ -260,16 +264,20 @@ def _binding_arguments(
     topic_filter: str | None, to_topic: str | None, from_topic: str | None
 ) -> dict[str, Any]:
     """Translate the arguments of `bind_mqtt` or `unbind_mqtt` to those of `declare_binding`."""
-    filters = checked_filters(topic_filter=topic_filter, to_topic=to_topic, from_topic=from_topic)
-    if filters.keys() == {"from_topic"}:
+    given_arguments = checked_filters(
+        topic_filter=topic_filter, to_topic=to_topic, from_topic=from_topic
+    )
+    if given_arguments.keys() == {"from_topic"}:
         kinds = {"source_kind": TOPIC, "destination_kind": EXCHANGE}
         return {"source": from_topic, "destination": TOPIC_EXCHANGE, **kinds}
-    if filters.keys() != {"topic_filter", "to_topic"}:
+    if given_arguments.keys() != {"topic_filter", "to_topic"}:
         raise ValueError("give topic_filter and to_topic, or only from_topic")
-    key = filter_of_pattern(filters["topic_filter"])  # It is its own inverse, and takes any text.
+    binding_key = filter_of_pattern(
+        given_arguments["topic_filter"]
+    )  # It is its own inverse, and takes any text.
     return {
         "source": TOPIC_EXCHANGE,
         "destination": to_topic,
         "destination_kind": TOPIC,
-        "key": key,
+        "key": binding_key,
     }

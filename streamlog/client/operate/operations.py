@@ -29,7 +29,10 @@ from streamlog.v1 import log_service_pb2
 from streamlog.v1.log_service_pb2 import GetMetadataRequest, GetMetadataResponse
 
 PROGRESS_TIMEOUT_MS: Final = 2_000.0
-"""A leader that does not report its progress within this time is left out."""
+"""How long `list_moves` waits for a partition's leader to report the progress of its move.
+
+After that, the move is listed without its progress.
+"""
 
 
 class NodeCondition(StrEnum):
@@ -38,17 +41,25 @@ class NodeCondition(StrEnum):
     ACTIVE = "active"
     """The node is in normal service."""
     MAINTENANCE = "maintenance"
-    """The node keeps its replicas, gets no new ones, and leads only what no other node can."""
+    """The node is being prepared for a restart or a stop.
+
+    It keeps its replicas, gets no new ones, and leads only the partitions that no other node can lead.
+    """
     DRAINING = "draining"
-    """The node gets no new replicas and gives away those it has. It is drained when it has none."""
+    """The node's replicas are being moved to other nodes, and it gets no new ones.
+
+    It is drained when it has no replicas left.
+    """
 
 
-_TO_WIRE: Final[Mapping[NodeCondition, log_service_pb2.NodeCondition]] = {
+_PROTO_BY_NODE_CONDITION: Final[Mapping[NodeCondition, log_service_pb2.NodeCondition]] = {
     NodeCondition.ACTIVE: log_service_pb2.NODE_CONDITION_UNSPECIFIED,
     NodeCondition.MAINTENANCE: log_service_pb2.NODE_CONDITION_MAINTENANCE,
     NodeCondition.DRAINING: log_service_pb2.NODE_CONDITION_DRAINING,
 }
-_FROM_WIRE: Final = {int(number): condition for condition, number in _TO_WIRE.items()}
+_NODE_CONDITION_BY_PROTO: Final = {
+    int(number): condition for condition, number in _PROTO_BY_NODE_CONDITION.items()
+}
 
 
 def _checked_node_condition(name: NodeCondition | str) -> NodeCondition:
@@ -61,7 +72,7 @@ def _checked_node_condition(name: NodeCondition | str) -> NodeCondition:
 
 def node_condition_from_proto(number: int) -> NodeCondition:
     """Convert a protobuf enum value to a `NodeCondition`. An unknown value counts as active."""
-    return _FROM_WIRE.get(number, NodeCondition.ACTIVE)
+    return _NODE_CONDITION_BY_PROTO.get(number, NodeCondition.ACTIVE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -129,10 +140,10 @@ class PartitionMove:
         Returns:
             A fraction from 0.0 to 1.0.
         """
-        length = self.end_offset - self.start_offset
-        if length <= 0:
+        leader_offset_count = self.end_offset - self.start_offset
+        if leader_offset_count <= 0:
             return 1.0
-        return min(1.0, max(0.0, (copy.end_offset - self.start_offset) / length))
+        return min(1.0, max(0.0, (copy.end_offset - self.start_offset) / leader_offset_count))
 
 
 class ClusterAdminMethods:
@@ -167,10 +178,10 @@ class ClusterAdminMethods:
         Returns:
             The number of replicas that are assigned to the node or not yet deleted from it.
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.SetNodeConditionRequest(
                 node_id=checked_uint32("node_id", node_id),
-                condition=_TO_WIRE[_checked_node_condition(condition)],
+                condition=_PROTO_BY_NODE_CONDITION[_checked_node_condition(condition)],
                 replacement_node_id=checked_uint32("replacement_node_id", replacement_node_id),
                 force=force,
                 validate_only=validate_only,
@@ -179,7 +190,7 @@ class ClusterAdminMethods:
             pb.SetNodeConditionResponse,
             idempotent=validate_only,
         )
-        return answer.replica_count
+        return response.replica_count
 
     async def drain_node(
         self,
@@ -308,14 +319,14 @@ class ClusterAdminMethods:
         Returns:
             The cluster version after the change.
         """
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             pb.RaiseClusterVersionRequest(
                 version=checked_uint32("version", version), validate_only=validate_only
             ),
             pb.RaiseClusterVersionResponse,
             idempotent=True,
         )
-        return answer.cluster_version
+        return response.cluster_version
 
     # Partitions.
 
@@ -468,7 +479,7 @@ def _move_from_proto(move: pb.PartitionMove) -> PartitionMove:
 
 async def fetch_live_nodes(metadata: ClusterMetadata) -> dict[str, int]:
     """Return the id of each live node, by its address. This needs no permission. Raises ClientError."""
-    cluster = await metadata.call_any_node(
+    metadata_response = await metadata.call_any_node(
         GetMetadataRequest(), GetMetadataResponse, idempotent=True
     )
-    return {node.address: node.node_id for node in cluster.nodes if node.live}
+    return {node.address: node.node_id for node in metadata_response.nodes if node.live}

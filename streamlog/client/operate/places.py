@@ -1,4 +1,7 @@
-"""Resolves positions to offsets, and plans the reset of a consumer group to them."""
+"""Converts positions such as "start", a time or the last N records to partition offsets.
+
+It also plans the reset of a consumer group's committed offsets to such offsets.
+"""
 
 from __future__ import annotations
 
@@ -14,11 +17,14 @@ if TYPE_CHECKING:
     from streamlog.client.consume.consumer import Consumer
 
 LOOKUP_TIMEOUT_MS: Final = 2_000
-"""How long `bounds_before_open_transactions` waits for a leader, before it leaves that partition's bounds as they are."""
+"""How long to wait for a leader to report where its oldest open transaction begins.
+
+After that, `bounds_before_open_transactions` leaves the partition's end offset unchanged.
+"""
 
 Offsets = dict[tuple[str, int], int]
 Bounds = Mapping[tuple[str, int], tuple[int, int]]
-"""The start and the exclusive end of each partition."""
+"""The start offset and the exclusive end offset of each (topic, partition) pair."""
 
 
 async def fetch_partition_bounds(admin: Admin, partitions: Sequence[tuple[str, int]]) -> Bounds:
@@ -88,7 +94,7 @@ async def resolve_position_to_offsets(
 
 
 def describe_out_of_range(wanted: Offsets, bounds: Bounds) -> list[str]:
-    """Describe each offset that is outside its partition."""
+    """Return a phrase for each offset in `wanted` that is outside its partition's start and end."""
     return [
         f"{wanted[topic, partition]} of {topic}/{partition} (it has {start} to {end})"
         for (topic, partition), (start, end) in bounds.items()
@@ -99,9 +105,11 @@ def describe_out_of_range(wanted: Offsets, bounds: Bounds) -> list[str]:
 def plan_offset_reset(
     known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
 ) -> list[dict[str, Any]]:
-    """Plan the reset of a consumer group: return each partition's committed and new offsets as a row.
+    """Plan the reset of a consumer group's offsets, and return one dict per partition.
 
-    The new offset is the `wanted` one, clipped to the partition's start and end.
+    Each dict has the partition, its owner, its committed offset, its new offset, the difference, and
+    the partition's start and end offsets. `known` has the group's current state. The new offset is the
+    one in `wanted`, clipped to the partition's start and end.
     """
     partition_lags = list(known)
     current_offsets = committed_offsets(partition_lags)
@@ -109,23 +117,23 @@ def plan_offset_reset(
         (partition_lag.topic, partition_lag.partition): partition_lag.member_id or None
         for partition_lag in partition_lags
     }
-    rows = []
+    planned_resets = []
     for topic_partition, requested_offset in wanted.items():
-        offset = current_offsets.get(topic_partition)
+        committed_offset = current_offsets.get(topic_partition)
         new_offset = clamp_offset(requested_offset, bounds[topic_partition])
-        rows.append(
+        planned_resets.append(
             {
                 "topic": topic_partition[0],
                 "partition": topic_partition[1],
                 "member": owners.get(topic_partition),
-                "offset": offset,
+                "offset": committed_offset,
                 "new_offset": new_offset,
-                "change": None if offset is None else new_offset - offset,
+                "change": None if committed_offset is None else new_offset - committed_offset,
                 "start": bounds[topic_partition][0],
                 "end": bounds[topic_partition][1],
             }
         )
-    return rows
+    return planned_resets
 
 
 def committed_offsets(known: Iterable[GroupPartitionLag]) -> Offsets:

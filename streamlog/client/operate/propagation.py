@@ -27,9 +27,9 @@ async def wait_for_topic_on_all_nodes(
     ignored.
     """
 
-    async def is_current(node: NodeConnection) -> bool:
+    async def is_current(connection: NodeConnection) -> bool:
         try:
-            response = await node.unary(
+            response = await connection.unary(
                 DescribeTopicRequest(name=name), DescribeTopicResponse, PROPAGATION_TIMEOUT_MS
             )
         except ClientError as error:
@@ -38,8 +38,8 @@ async def wait_for_topic_on_all_nodes(
             (setting.key, setting.value) for setting in response.config
         }
 
-    nodes = admin._metadata.connections_to_try()  # noqa: SLF001 - this is a part of the client
+    connections = admin._metadata.connections_to_try()  # noqa: SLF001 - this is a part of the client
     with suppress(TimeoutError):
         async with asyncio.timeout(PROPAGATION_TIMEOUT_MS / 1_000):
-            while not all(await asyncio.gather(*map(is_current, nodes))):
+            while not all(await asyncio.gather(*map(is_current, connections))):
                 await asyncio.sleep(POLL_INTERVAL_S)

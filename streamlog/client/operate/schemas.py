@@ -18,14 +18,16 @@ from streamlog.model.subjects import ALL_SUBJECTS, ID_AND_VERSION_MAX
 from streamlog.v1 import schema_service_pb2 as pb
 
 _TYPE = "SCHEMA_TYPE_"
-_LEVEL = "COMPATIBILITY_LEVEL_"
-_MODE = "SUBJECT_MODE_"
+_COMPATIBILITY_LEVEL_PREFIX = "COMPATIBILITY_LEVEL_"
+_SUBJECT_MODE_PREFIX = "SUBJECT_MODE_"
 SCHEMA_TYPES: Final = tuple(name.removeprefix(_TYPE) for name in pb.SchemaType.keys()[1:])
 COMPATIBILITY_LEVELS: Final = tuple(
-    name.removeprefix(_LEVEL) for name in pb.CompatibilityLevel.keys()[1:]
+    name.removeprefix(_COMPATIBILITY_LEVEL_PREFIX) for name in pb.CompatibilityLevel.keys()[1:]
 )
-SUBJECT_MODES: Final = tuple(name.removeprefix(_MODE) for name in pb.SubjectMode.keys()[1:])
-_REPEATABLE_CHANGES: Final = (
+SUBJECT_MODES: Final = tuple(
+    name.removeprefix(_SUBJECT_MODE_PREFIX) for name in pb.SubjectMode.keys()[1:]
+)
+_IDEMPOTENT_CHANGE_REQUESTS: Final = (
     pb.RegisterSchemaRequest,
     pb.ImportSchemaRequest,
     pb.AlterSubjectConfigRequest,
@@ -255,9 +257,9 @@ class SchemaRegistryMethods:
             SchemaRejected: The schema is invalid or too large.
         """
         check_text(subject=subject)
-        number = None if version is None else _checked_version_number(version)
+        version_number = None if version is None else _checked_version_number(version)
         request = pb.CheckCompatibilityRequest(
-            subject=subject, schema=schema_to_proto(schema), version=number
+            subject=subject, schema=schema_to_proto(schema), version=version_number
         )
         return list((await self._call_registry(request, pb.CheckCompatibilityResponse)).problems)
 
@@ -299,10 +301,10 @@ class SchemaRegistryMethods:
         request = pb.ListSchemaUsesRequest(
             schema_id=_checked_schema_id(schema_id), include_deleted=include_deleted
         )
-        call = partial(self._call_registry, request, pb.ListSchemaUsesResponse)
+        fetch_page = partial(self._call_registry, request, pb.ListSchemaUsesResponse)
         return [
             _version_from_proto(version)
-            for page in await fetch_all_pages(request, call)
+            for page in await fetch_all_pages(request, fetch_page)
             for version in page.versions
         ]
 
@@ -321,8 +323,8 @@ class SchemaRegistryMethods:
         """
         check_text(prefix=prefix)
         request = pb.ListSubjectsRequest(prefix=prefix, include_deleted=include_deleted)
-        call = partial(self._call_registry, request, pb.ListSubjectsResponse)
-        pages = await fetch_all_pages(request, call)
+        fetch_page = partial(self._call_registry, request, pb.ListSubjectsResponse)
+        pages = await fetch_all_pages(request, fetch_page)
         return [_version_from_proto(version) for page in pages for version in page.latest_versions]
 
     async def list_subject_versions(
@@ -422,9 +424,12 @@ class SchemaRegistryMethods:
             SchemaUnknown: The subject or the version does not exist.
         """
         check_text(subject=subject)
-        number = None if version is None else _checked_version_number(version)
+        version_number = None if version is None else _checked_version_number(version)
         request = pb.DeleteSubjectVersionsRequest(
-            subject=subject, version=number, permanent=permanent, validate_only=validate_only
+            subject=subject,
+            version=version_number,
+            permanent=permanent,
+            validate_only=validate_only,
         )
         return list((await self._call_registry(request, pb.DeleteSubjectVersionsResponse)).versions)
 
@@ -470,32 +475,39 @@ class SchemaRegistryMethods:
         request = pb.AlterSubjectConfigRequest(
             subject=subject, unset=checked_string_list("unset", unset), force=force
         )
-        level = (
+        proto_compatibility = (
             None
             if compatibility is None
-            else _LEVEL + _checked_choice("level", compatibility, COMPATIBILITY_LEVELS)
+            else _COMPATIBILITY_LEVEL_PREFIX
+            + _checked_choice("level", compatibility, COMPATIBILITY_LEVELS)
         )
-        named_mode = None if mode is None else _MODE + _checked_choice("mode", mode, SUBJECT_MODES)
-        request.set.CopyFrom(pb.SubjectConfig(compatibility=level, mode=named_mode))
+        proto_mode = (
+            None
+            if mode is None
+            else _SUBJECT_MODE_PREFIX + _checked_choice("mode", mode, SUBJECT_MODES)
+        )
+        request.set.CopyFrom(pb.SubjectConfig(compatibility=proto_compatibility, mode=proto_mode))
         if normalize is not None:
             if not isinstance(normalize, bool):
                 raise TypeError(f"normalize is {normalize!r:.100}; give True, False or None")
             request.set.normalize = normalize
         return _config_from_proto(await self._call_registry(request, pb.AlterSubjectConfigResponse))
 
-    async def _call_registry(self, request: Message, response: type[ResponseT]) -> ResponseT:
-        repeats: list[None] = []
+    async def _call_registry(self, request: Message, response_class: type[ResponseT]) -> ResponseT:
+        repeated_attempts: list[None] = []
         try:
             return await self._metadata.call_any_node(
                 request,
-                response,
+                response_class,
                 idempotent=not isinstance(request, pb.DeleteSubjectVersionsRequest),
                 wait_ms=COORDINATOR_WAIT_MS,
-                on_repeat=lambda: repeats.append(None),
+                on_repeat=lambda: repeated_attempts.append(None),
             )
         except ClientError as error:
             # An earlier attempt may have taken effect, whatever the last one says.
-            error.indefinite |= bool(repeats) and isinstance(request, _REPEATABLE_CHANGES)
+            error.indefinite |= bool(repeated_attempts) and isinstance(
+                request, _IDEMPOTENT_CHANGE_REQUESTS
+            )
             raise
 
 
@@ -567,10 +579,12 @@ def _registered_schema_from_proto(response: Any) -> RegisteredSchema:
 
 
 def _config_from_proto(response: Any) -> SubjectConfig:
-    effective = response.effective
+    effective_config = response.effective
     return SubjectConfig(
-        pb.CompatibilityLevel.Name(effective.compatibility).removeprefix(_LEVEL),
-        effective.normalize,
-        pb.SubjectMode.Name(effective.mode).removeprefix(_MODE),
+        pb.CompatibilityLevel.Name(effective_config.compatibility).removeprefix(
+            _COMPATIBILITY_LEVEL_PREFIX
+        ),
+        effective_config.normalize,
+        pb.SubjectMode.Name(effective_config.mode).removeprefix(_SUBJECT_MODE_PREFIX),
         tuple(field.name for field, _ in response.own.ListFields()),
     )

@@ -16,7 +16,10 @@ from streamlog.client.errors import ClientError
 from streamlog.client.operate.admin import Recovery, RecoveryNode
 
 ANSWER_TIMEOUT_S: Final = 5.0
-"""A node that does not answer in this time is not compared."""
+"""How long to wait for a node's dry run of a forced recovery.
+
+The replica of a node that takes longer is left out of the comparison.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,12 +29,15 @@ class SurvivingReplica:
     node_id: int
     address: str
     end_term: int
-    """The term of its last entry, or 0 if the node's version does not report it."""
+    """The term of the replica's last log entry, or 0 if its node's version does not report it."""
     end_offset: int
     objection: str = ""
     """Why the replica's node would refuse the recovery (a majority seems to be alive), or ""."""
     end_slot: int = 0
-    """The number of control entries at the end of its log that take no offset."""
+    """The number of control entries after the last record in the replica's log that take no offset.
+
+    It breaks a tie between replicas with the same last term and end offset.
+    """
 
     @property
     def position(self) -> tuple[int, int]:
@@ -56,9 +62,9 @@ class SurvivorComparison:
     chosen: SurvivingReplica
     others: tuple[SurvivingReplica, ...] = ()
     unusable_nodes: tuple[tuple[int, str], ...] = ()
-    """The node id of each group member whose log cannot be used, with the reason."""
+    """A (node id, reason) pair for each member of the Raft group whose log cannot be recovered from."""
     silent_node_ids: tuple[int, ...] = ()
-    """The nodes that did not answer, and so may have any log."""
+    """The ids of the nodes that did not answer, any of which may have a more complete replica."""
 
     def replicas_best_first(self) -> list[SurvivingReplica]:
         """Return the surviving replicas, most complete log first. The chosen replica wins a tie."""
@@ -108,27 +114,29 @@ async def find_survivors(
         planned.end_slot,
     )
     other_replicas: list[SurvivingReplica] = []
-    unfit_nodes: list[tuple[int, str]] = []
+    unusable_nodes: list[tuple[int, str]] = []
     unresponsive_node_ids: list[int] = []
     member_node_ids = {member.node_id for member in planned.left_behind}
-    answers = await asyncio.gather(
+    query_results = await asyncio.gather(
         *(_query_survivor(planned, node, ask) for node in planned.other_nodes)
     )
-    for node, answer in zip(planned.other_nodes, answers, strict=True):
-        if answer is None:
+    for node, query_result in zip(planned.other_nodes, query_results, strict=True):
+        if query_result is None:
             unresponsive_node_ids.append(node.node_id)
-        elif isinstance(answer, str):
+        elif isinstance(query_result, str):
             # Report members only. Other nodes are not expected to have a replica.
-            unfit_nodes += [(node.node_id, answer)] if node.node_id in member_node_ids else []
+            unusable_nodes += (
+                [(node.node_id, query_result)] if node.node_id in member_node_ids else []
+            )
         else:
-            other_replicas.append(answer)
+            other_replicas.append(query_result)
     return SurvivorComparison(
-        chosen_replica, tuple(other_replicas), tuple(unfit_nodes), tuple(unresponsive_node_ids)
+        chosen_replica, tuple(other_replicas), tuple(unusable_nodes), tuple(unresponsive_node_ids)
     )
 
 
 async def _query_survivor(
-    planned_recovery: Recovery, node: RecoveryNode, ask: Callable[[str], Awaitable[Recovery]]
+    planned_recovery: Recovery, node: RecoveryNode, dry_run_at: Callable[[str], Awaitable[Recovery]]
 ) -> SurvivingReplica | str | None:
     """Make a dry run of a forced recovery on one node, and return that node's replica.
 
@@ -136,18 +144,22 @@ async def _query_survivor(
     """
     try:
         async with asyncio.timeout(ANSWER_TIMEOUT_S):
-            recovery = await ask(node.address)
+            recovery = await dry_run_at(node.address)
     except TimeoutError:
         return None
     except ClientError as error:
         if error.reason != "RECOVERY_REFUSED":
             return None
         try:
-            term, end_offset = (int(error.metadata[name]) for name in ("end_term", "end_offset"))
-            slot = int(error.metadata.get("end_slot", 0))
+            end_term, end_offset = (
+                int(error.metadata[name]) for name in ("end_term", "end_offset")
+            )
+            end_slot = int(error.metadata.get("end_slot", 0))
         except (KeyError, ValueError):
             return error.message
-        return SurvivingReplica(node.node_id, node.address, term, end_offset, error.message, slot)
+        return SurvivingReplica(
+            node.node_id, node.address, end_term, end_offset, error.message, end_slot
+        )
     if (recovery.cluster_id, recovery.group_id) != (
         planned_recovery.cluster_id,
         planned_recovery.group_id,

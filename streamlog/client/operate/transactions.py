@@ -21,14 +21,15 @@ _STATES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class TransactionListing:
-    """The latest transaction of a transactional id, or a lost one.
+    """The summary of a transactional id's latest transaction, or of its lost transactions.
+
+    A transaction is lost if a forced recovery has left it open where its coordinator will never end it.
 
     Attributes:
         transactional_id: The transactional id.
         state: "open" while it runs, then "committing" or "aborting" until all its partitions and
             groups know the outcome, and then "committed" or "aborted". It is "empty" if the id has
-            had no transaction. "lost" means that a forced recovery has left it open where its
-            coordinator will never end it.
+            had no transaction, and "lost" for a lost transaction.
         producer_id: The id of its producer.
         serial: Its number among the transactions of the id, or 0 if there has been none.
         open_ms: How long ago it began, or 0 if it has ended everywhere.
@@ -78,6 +79,8 @@ class TransactionMember:
 class TransactionDescription:
     """The state of a transactional id, as `Admin.describe_transaction` returns it.
 
+    A transaction is lost if a forced recovery has left it open where its coordinator will never end it.
+
     Attributes:
         transaction: The latest transaction that the coordinator knows, or else a lost one.
         members: Its partitions and consumer groups, followed by those of lost transactions.
@@ -95,7 +98,8 @@ class TransactionAbort:
     """The result of `Admin.abort_transaction`.
 
     Attributes:
-        before: The transactional id as it was before the call. Its lost members have been ended.
+        before: The state of the transactional id before the call. The call has ended the
+            transaction in the partitions and consumer groups that are marked as `lost` here.
         aborted: Whether the running transaction was aborted.
     """
 
@@ -124,7 +128,7 @@ class TransactionAdminMethods:
         """
         request = pb.ListTransactionsRequest(include_idle=include_idle)
         await self._send_own_transactions()
-        call = partial(
+        fetch_page = partial(
             self._metadata.call_any_node,
             request,
             pb.ListTransactionsResponse,
@@ -133,7 +137,7 @@ class TransactionAdminMethods:
         )
         transactions = (
             transaction
-            for page in await fetch_all_pages(request, call)
+            for page in await fetch_all_pages(request, fetch_page)
             for transaction in page.transactions
         )
         return sorted(
@@ -141,7 +145,9 @@ class TransactionAdminMethods:
         )
 
     async def describe_transaction(self, transactional_id: str) -> TransactionDescription:
-        """Describe the latest transaction of a transactional id, and its lost ones.
+        """Describe the latest transaction of a transactional id, and any of its lost transactions.
+
+        A transaction is lost if a forced recovery has left it open where its coordinator will never end it.
 
         Args:
             transactional_id: The transactional id.
@@ -172,16 +178,18 @@ class TransactionAdminMethods:
         lost_only: bool = False,
         validate_only: bool = False,
     ) -> TransactionAbort:
-        """Abort the running transaction of a transactional id, and end its lost ones.
+        """Abort the running transaction of a transactional id, and end its lost transactions.
 
-        The records and offsets of an aborted transaction never count. Its producer gets the same
-        error as after a timeout.
+        A transaction is lost if a forced recovery has left it open where its coordinator will never end it.
+        The records and offsets of an aborted transaction never count. Its producer gets the same error as
+        after a timeout.
 
         Args:
             transactional_id: The transactional id.
-            serial: Abort the running transaction only if it has this serial, so that a later one is
-                spared.
-            lost_only: If True, spare the running transaction, unless one of its own members is lost.
+            serial: Abort the running transaction only if it has this number among the id's
+                transactions, so that a later one is spared.
+            lost_only: If True, spare the running transaction, unless it is itself lost in one of its
+                partitions or consumer groups.
             validate_only: If True, report what would be ended, and change nothing.
 
         Returns:
@@ -199,13 +207,13 @@ class TransactionAdminMethods:
             validate_only=validate_only,
         )
         await self._send_own_transactions()
-        answer = await self._metadata.call_any_node(
+        response = await self._metadata.call_any_node(
             request,
             pb.AbortTransactionResponse,
             idempotent=validate_only,
             wait_ms=COORDINATOR_WAIT_MS,
         )
-        return TransactionAbort(_description_from_proto(answer.before), answer.aborted)
+        return TransactionAbort(_description_from_proto(response.before), response.aborted)
 
     async def _send_own_transactions(self) -> None:
         """Send the buffered records of the same client's transactions, so that the cluster knows them."""

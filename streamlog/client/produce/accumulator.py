@@ -1,19 +1,19 @@
-"""Manages open batches, and limits the memory of unacknowledged records.
+"""Manages the batches that a producer is filling, and limits the memory of unacknowledged records.
 
-A batch reserves memory from `buffer_bytes` in steps as it grows, and returns it when it is
-resolved. A record therefore costs only one comparison, and the limit still holds. The steps start
-small and double, so that thousands of partitions can each have an open batch.
+A batch reserves memory from `buffer_bytes` in steps as it grows, and returns it when it is resolved
+(acknowledged or failed). A record therefore costs only one comparison, and the limit still holds.
+The steps start small and double, so that thousands of partitions can each have an open batch.
 
 A batch costs the nodes about as much as a thousand records. So a batch whose linger time has ended,
-or whose memory is needed, is not sealed at once. It becomes overdue, and keeps filling until the
-sender can send it.
+or whose memory is needed, is not sealed (closed to further records) at once. It becomes overdue,
+and keeps filling until the sender can send it.
 
 Invariant: `reserved_bytes` is the sum of `reserved_bytes` over all unresolved batches, plus the
-memory from `reserve_bytes`. It exceeds `buffer_bytes` only by what batches reserve ahead for records that
-were moved into them.
+memory from `reserve_bytes`. It exceeds `buffer_bytes` only by what batches reserve ahead for
+records that were moved into them after waiting for their topic's metadata.
 
 Invariant: the records of a batch fit into it uncompressed, by the topic's limit at the time of the
-reservation. No record is refused because of the size of its neighbours.
+reservation. No record is refused because of the size of the other records in its batch.
 """
 
 from __future__ import annotations
@@ -31,7 +31,10 @@ from streamlog.model.errors import RESOURCE_EXHAUSTED
 from streamlog.model.time_units import check_timestamp_unit
 
 RESERVATION_BYTES_MIN: Final = 1024
-"""The first reservation. It is also about the size of a batch's own objects."""
+"""The buffer memory that a new batch reserves at first.
+
+It is also about the size of a batch's own objects.
+"""
 RESERVATION_BYTES_MAX: Final = 16 * 1024
 
 
@@ -55,9 +58,10 @@ class BatchAccumulator:
         self.buffer_bytes = buffer_bytes
         self.reserved_bytes = 0
         self.replayed_record_accepted_ms: float | None = None
-        """When the records that are now being moved into batches were accepted, or otherwise None.
+        """When the producer accepted the record that is now being moved into a batch, or None.
 
-        Such records waited for their topic's metadata, and are never refused for lack of memory.
+        It is set only while records that waited for their topic's metadata are added to batches. Such
+        records are never refused for lack of memory.
         """
         self.clock = clock
         self._linger_ms = linger_ms
@@ -69,7 +73,10 @@ class BatchAccumulator:
         self._linger_timer: asyncio.Handle | None = None
         self._room_available: asyncio.Future[None] | None = None
         self._next_reservation_bytes = RESERVATION_BYTES_MAX
-        """The size of the next reservation. It is larger after a large record did not fit."""
+        """The free buffer memory that `has_room` requires for the next record.
+
+        It is larger after a large record did not fit.
+        """
 
     def open(self, queue: PartitionQueue, timestamp_ms: int | None) -> OutgoingRecordBatch:
         """Start a new batch for a partition. Raises BufferFull.
@@ -79,15 +86,15 @@ class BatchAccumulator:
         now_ms = self.clock.wall_ms()
         if timestamp_ms is not None:
             check_timestamp_unit(timestamp_ms, now_ms)
-        first_ms = now_ms if timestamp_ms is None else timestamp_ms
-        since_ms = (
+        first_timestamp_ms = now_ms if timestamp_ms is None else timestamp_ms
+        created_ms = (
             self.clock.monotonic_ms()
             if self.replayed_record_accepted_ms is None
             else self.replayed_record_accepted_ms
         )
-        batch = OutgoingRecordBatch(queue, since_ms, first_ms)
+        batch = OutgoingRecordBatch(queue, created_ms, first_timestamp_ms)
         batch.default_timestamp_ms = now_ms
-        batch.default_timestamp_field = timestamp_field(now_ms - first_ms)
+        batch.default_timestamp_field = timestamp_field(now_ms - first_timestamp_ms)
         self._reserve_for_batch(batch, min(RESERVATION_BYTES_MIN, self._full_batch_bytes(queue)))
         queue.open_batch = batch
         self._lingering_partitions[queue] = None
@@ -102,15 +109,21 @@ class BatchAccumulator:
         An empty batch accepts any record. A record that is larger than a full batch is therefore sent
         alone, and if it is too large even when compressed, it fails alone. Raises BufferFull.
         """
-        full_bytes = self._full_batch_bytes(batch.queue)
-        needed_bytes = step_bytes = size_bytes - batch.reserved_bytes
-        if size_bytes <= full_bytes:
-            step_bytes = max(min(batch.reserved_bytes, RESERVATION_BYTES_MAX), needed_bytes)
-            step_bytes = min(step_bytes, full_bytes - batch.reserved_bytes)
+        full_batch_bytes = self._full_batch_bytes(batch.queue)
+        needed_bytes = reservation_step_bytes = size_bytes - batch.reserved_bytes
+        if size_bytes <= full_batch_bytes:
+            reservation_step_bytes = max(
+                min(batch.reserved_bytes, RESERVATION_BYTES_MAX), needed_bytes
+            )
+            reservation_step_bytes = min(
+                reservation_step_bytes, full_batch_bytes - batch.reserved_bytes
+            )
         elif batch.count:
             return False
-        step_bytes = max(needed_bytes, min(step_bytes, self.buffer_bytes - batch.reserved_bytes))
-        self._reserve_for_batch(batch, step_bytes)
+        reservation_step_bytes = max(
+            needed_bytes, min(reservation_step_bytes, self.buffer_bytes - batch.reserved_bytes)
+        )
+        self._reserve_for_batch(batch, reservation_step_bytes)
         return True
 
     def seal(self, queue: PartitionQueue) -> None:
@@ -179,36 +192,36 @@ class BatchAccumulator:
             self._linger_timer.cancel()
             self._linger_timer = None
 
-    def _full_batch_bytes(self, queue: PartitionQueue) -> int:
+    def _full_batch_bytes(self, partition_queue: PartitionQueue) -> int:
         """Return the content size at which a batch of this partition is full."""
-        return min(self.batch_bytes, queue.content_bytes_max)
+        return min(self.batch_bytes, partition_queue.content_bytes_max)
 
-    def _reserve_for_batch(self, batch: OutgoingRecordBatch, step_bytes: int) -> None:
+    def _reserve_for_batch(self, batch: OutgoingRecordBatch, additional_bytes: int) -> None:
         # Sealing an empty batch returns its memory, so the next attempt needs that again.
-        wanted_bytes = step_bytes if batch.count else step_bytes + batch.reserved_bytes
-        self._check_room(step_bytes, wanted_bytes)
-        self.reserved_bytes += step_bytes
-        batch.reserved_bytes += step_bytes
+        retry_needs_bytes = (
+            additional_bytes if batch.count else additional_bytes + batch.reserved_bytes
+        )
+        self._check_room(additional_bytes, retry_needs_bytes)
+        self.reserved_bytes += additional_bytes
+        batch.reserved_bytes += additional_bytes
 
-    def _check_room(self, step_bytes: int, wanted_bytes: int) -> None:
-        """Raise BufferFull if the producer's buffer has no room for `step_bytes` more.
+    def _check_room(self, additional_bytes: int, retry_needs_bytes: int) -> None:
+        """Raise BufferFull if the producer's buffer has no room for `additional_bytes` more.
 
-        In that case, the open batches stop lingering so that they free their memory. `wanted_bytes` is
+        In that case, the open batches stop lingering so that they free their memory. `retry_needs_bytes` is
         the memory that the caller will need when it tries again, and `wait_for_room` waits for that
         much.
         """
         if (
-            self.reserved_bytes + step_bytes > self.buffer_bytes
+            self.reserved_bytes + additional_bytes > self.buffer_bytes
             and self.replayed_record_accepted_ms is None
         ):
-            if wanted_bytes > self.buffer_bytes:
-                message = (
-                    f"a record needs {wanted_bytes} bytes, but buffer_bytes is {self.buffer_bytes}"
-                )
+            if retry_needs_bytes > self.buffer_bytes:
+                message = f"a record needs {retry_needs_bytes} bytes, but buffer_bytes is {self.buffer_bytes}"
                 raise ValueError(message)
             while self._lingering_partitions:  # Open batches must be sent to free their memory.
                 self._end_linger(next(iter(self._lingering_partitions)))
-            self._next_reservation_bytes = max(wanted_bytes, RESERVATION_BYTES_MAX)
+            self._next_reservation_bytes = max(retry_needs_bytes, RESERVATION_BYTES_MAX)
             raise BufferFull(
                 f"{self.reserved_bytes} bytes of records are not acknowledged yet; "
                 f"buffer_bytes is {self.buffer_bytes}",
@@ -227,19 +240,19 @@ class BatchAccumulator:
     def _on_linger_timer(self) -> None:
         """Pass the open batches whose `linger_ms` is over, or ends within 1 ms, to the sender."""
         self._linger_timer = None
-        due_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
+        created_cutoff_ms = self.clock.monotonic_ms() - self._linger_ms + 1.0
         while self._lingering_partitions:
-            queue = next(iter(self._lingering_partitions))
-            batch = queue.open_batch
-            if batch is not None and batch.created_ms > due_ms:
-                self._start_linger_timer(batch.created_ms - due_ms + 1.0)
+            partition_queue = next(iter(self._lingering_partitions))
+            batch = partition_queue.open_batch
+            if batch is not None and batch.created_ms > created_cutoff_ms:
+                self._start_linger_timer(batch.created_ms - created_cutoff_ms + 1.0)
                 return
-            self._end_linger(queue)
+            self._end_linger(partition_queue)
 
-    def _end_linger(self, queue: PartitionQueue) -> None:
-        if queue.open_batch is None or not queue.open_batch.count:
-            self.seal(queue)
+    def _end_linger(self, partition_queue: PartitionQueue) -> None:
+        if partition_queue.open_batch is None or not partition_queue.open_batch.count:
+            self.seal(partition_queue)
             return
-        del self._lingering_partitions[queue]
-        queue.overdue = True
-        self._on_linger_expired(queue)
+        del self._lingering_partitions[partition_queue]
+        partition_queue.overdue = True
+        self._on_linger_expired(partition_queue)

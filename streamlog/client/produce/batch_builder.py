@@ -48,19 +48,23 @@ def add_record(
 
     The shared `headers` come before the record's own. Raises TypeError or ValueError.
     """
-    index = batch.count
-    stamp_ms = batch.default_timestamp_ms
+    record_index = batch.count
+    timestamp_ms = batch.default_timestamp_ms
     if record.timestamp_ms is not None:
-        stamp_ms = check_timestamp(record.timestamp_ms)
-    if index == 0:
-        batch.first_timestamp_ms = batch.max_timestamp_ms = stamp_ms
-    batch.max_timestamp_ms = max(batch.max_timestamp_ms, stamp_ms)
-    tail = timestamp_field(stamp_ms - batch.first_timestamp_ms)
+        timestamp_ms = check_timestamp(record.timestamp_ms)
+    if record_index == 0:
+        batch.first_timestamp_ms = batch.max_timestamp_ms = timestamp_ms
+    batch.max_timestamp_ms = max(batch.max_timestamp_ms, timestamp_ms)
+    timestamp_delta_field = timestamp_field(timestamp_ms - batch.first_timestamp_ms)
     if record.headers is not None:
         headers = [*headers, *header_pairs(record.headers)]
-    offset_field = (encode_headers(headers) if headers else b"") + OFFSET_FIELDS[index]
+    headers_and_offset_fields = (encode_headers(headers) if headers else b"") + OFFSET_FIELDS[
+        record_index
+    ]
     try:
-        batch.content += encode_record(record.key, record.value, tail, offset_field)
+        batch.content += encode_record(
+            record.key, record.value, timestamp_delta_field, headers_and_offset_fields
+        )
     except TypeError:
         raise wrong_type_error(record.key, record.value) from None
     batch.count += 1
@@ -164,10 +168,10 @@ def encode_batch_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes
     """Serialize a batch as a protobuf `RecordBatch`, up to but without the bytes of its payload."""
     payload = batch.payload
     assert payload is not None
-    queue = batch.queue
-    flags = FORMAT_VERSION | batch.codec << CODEC_SHIFT | batch.flags | queue.flags
+    partition_queue = batch.queue
+    flags = FORMAT_VERSION | batch.codec << CODEC_SHIFT | batch.flags | partition_queue.flags
     header = RecordBatch(
-        partition=queue.partition,
+        partition=partition_queue.partition,
         last_offset_delta=batch.count - 1,
         record_count=batch.count,
         first_timestamp_ms=batch.first_timestamp_ms,
@@ -175,9 +179,9 @@ def encode_batch_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes
         routing_epoch=routing_epoch,
         uncompressed_bytes=batch.content_bytes,
     )
-    if queue.identity is not None:
+    if partition_queue.identity is not None:
         flags |= HAS_PRODUCER
-        header.producer_id, header.producer_epoch = queue.identity
+        header.producer_id, header.producer_epoch = partition_queue.identity
         header.base_sequence = batch.base_sequence
     header.format_and_flags = flags
     header.payload_crc32c = payload_crc32c(header, payload)
@@ -185,18 +189,23 @@ def encode_batch_header(batch: OutgoingRecordBatch, routing_epoch: int) -> bytes
 
 
 def encode_produce_entry(batch: OutgoingRecordBatch, request_id: int) -> tuple[bytes, bytes]:
-    """Serialize a batch as a `ProduceEntry` of a request, in two parts: the prefix and the payload."""
+    """Serialize a batch as a protobuf `ProduceEntry`, and return it in two parts.
+
+    The first part is everything before the batch's payload, and the second is the payload itself.
+    """
     header = batch.frame_header
     payload = batch.payload
     assert header is not None
     assert payload is not None
-    fields = (
+    encoded_fields = (
         b"\x08"
         + encode_varint_cached(request_id)
         + b"\x10"
         + encode_varint_cached(batch.queue.topic_id)
     )
     if batch.expected_end_offset is not None:
-        fields += b"\x18" + encode_varint_cached(batch.expected_end_offset)
-    fields += b"\x22" + encode_varint_cached(len(header) + len(payload)) + header
-    return _ENTRY_TAG + encode_varint_cached(len(fields) + len(payload)) + fields, payload
+        encoded_fields += b"\x18" + encode_varint_cached(batch.expected_end_offset)
+    encoded_fields += b"\x22" + encode_varint_cached(len(header) + len(payload)) + header
+    return _ENTRY_TAG + encode_varint_cached(
+        len(encoded_fields) + len(payload)
+    ) + encoded_fields, payload

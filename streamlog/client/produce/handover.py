@@ -52,7 +52,10 @@ class CrossThreadSendQueue:
         self._sends_in_progress: deque[QueuedSend] = deque()
         """The records that are being passed to the producer. Only the loop's thread accesses them."""
         self._failed_record_count = 0
-        """The number of records without a callback that failed here since the last report."""
+        """The number of records without a delivery callback that failed before reaching the producer.
+
+        The next `flush` or `close` reports them and resets the count.
+        """
         self._first_error: ClientError | None = None
         self._room_condition = threading.Condition()
         self._is_task_running = False
@@ -98,15 +101,15 @@ class CrossThreadSendQueue:
 
     async def close(self, timeout_ms: float | None = None) -> None:
         """Pass the remaining records to the producer, and close it. Raises RecordsLost."""
-        now_s = asyncio.get_running_loop().time
-        until_s = None if timeout_ms is None else now_s() + timeout_ms / 1_000
+        read_clock_s = asyncio.get_running_loop().time
+        deadline_s = None if timeout_ms is None else read_clock_s() + timeout_ms / 1_000
         try:
-            async with asyncio.timeout_at(until_s):
+            async with asyncio.timeout_at(deadline_s):
                 await self._wait_until_drained()
         except TimeoutError:
             await self._fail_remaining()
-        left_ms = None if until_s is None else max(until_s - now_s(), 0.0) * 1_000
-        await self._await_and_raise_if_records_lost(self._producer.close(left_ms))
+        remaining_ms = None if deadline_s is None else max(deadline_s - read_clock_s(), 0.0) * 1_000
+        await self._await_and_raise_if_records_lost(self._producer.close(remaining_ms))
 
     async def _wait_until_drained(self) -> None:
         """Wait until the producer has all records that are queued now."""

@@ -35,7 +35,10 @@ UNANSWERED_BATCHES_MAX: Final = 64
 More would only queue at the leader, while in the producer they can keep filling.
 """
 MESSAGE_BYTES_TARGET: Final = 1024 * 1024
-"""The target size of a message. It keeps the first batches from waiting for many later ones."""
+"""The size in bytes at which no more batches are added to a Produce request.
+
+It keeps the request's first batches from waiting for many later ones.
+"""
 
 
 class LeaderStreamOwner(Protocol):
@@ -105,12 +108,12 @@ class LeaderStream:
         self._clock = clock
         self._ready_partitions: OrderedDict[PartitionQueue, None] = OrderedDict()
         self._sender_wakeup = asyncio.Event()
-        self._open_stream: _ProduceCall | None = None
+        self._open_produce_call: _ProduceCall | None = None
         self._next_request_id = 1
         self._encoded_request_options = ProduceRequest(
             report_throttling=True, transactional_id=transactional_id
         ).SerializeToString()
-        """The fields of a request that follow its entries."""
+        """The serialized `ProduceRequest` fields other than the batches, which end every request."""
         self._tasks = Tasks(owner.on_defect)
         self._tasks.start(self._send_loop())
 
@@ -122,7 +125,9 @@ class LeaderStream:
     @property
     def has_backlog(self) -> bool:
         """Whether so many batches are unanswered or queued for this leader that a new one must wait."""
-        unanswered_count = 0 if self._open_stream is None else len(self._open_stream.unanswered)
+        unanswered_count = (
+            0 if self._open_produce_call is None else len(self._open_produce_call.unanswered)
+        )
         return unanswered_count + len(self._ready_partitions) >= UNANSWERED_BATCHES_MAX
 
     def take_partitions_to_reroute(self) -> list[PartitionQueue]:
@@ -130,36 +135,37 @@ class LeaderStream:
 
         Return [] if a call to the leader is open.
         """
-        if self._open_stream is not None:
+        if self._open_produce_call is not None:
             return []
         queues = list(self._ready_partitions)
         self._ready_partitions = OrderedDict()
         return queues
 
     def stalled_since_ms(self) -> float | None:
-        """Return since when the leader has owed the answer to its oldest batch, or None if it owes none.
+        """Return the time since which the leader has not answered its oldest unanswered batch.
 
-        Time that the batch spent behind earlier ones does not count, because a quota can make it long.
+        The time is in monotonic milliseconds, or None if no batch is unanswered. Time that the batch spent
+        behind earlier ones does not count, because a quota can make it long.
         """
-        if self._open_stream is None or not self._open_stream.unanswered:
+        if self._open_produce_call is None or not self._open_produce_call.unanswered:
             return None
         return max(
-            self._open_stream.last_progress_ms,
-            next(iter(self._open_stream.unanswered.values())).sent_ms,
+            self._open_produce_call.last_progress_ms,
+            next(iter(self._open_produce_call.unanswered.values())).sent_ms,
         )
 
     def abort_call(self, error: ClientError) -> None:
         """Cancel the open call, because the leader does not answer."""
-        if self._open_stream is not None:
-            stream = self._open_stream
-            stream.call.cancel()
-            self._on_stream_lost(stream, error)
+        if self._open_produce_call is not None:
+            produce_call = self._open_produce_call
+            produce_call.call.cancel()
+            self._on_stream_lost(produce_call, error)
 
     async def close(self) -> None:
         """Cancel the call and the tasks."""
         self._tasks.cancel()
-        if self._open_stream is not None:
-            self._open_stream.call.cancel()
+        if self._open_produce_call is not None:
+            self._open_produce_call.call.cancel()
         await self._tasks.close()
 
     # Sending -------------------------------------------------------------------------------
@@ -169,32 +175,32 @@ class LeaderStream:
             await self._sender_wakeup.wait()
             self._sender_wakeup.clear()
             while self._ready_partitions:
-                stream = await self._ensure_open()
-                if stream is None:
+                produce_call = await self._ensure_open()
+                if produce_call is None:
                     break
-                messages = self._build_requests(stream)
+                messages = self._build_requests(produce_call)
                 if not messages:
                     break  # woken by the next result, or by a new batch
                 try:
                     for message in messages:
-                        await stream.call.send(message)
+                        await produce_call.call.send(message)
                 except TransportError as error:
-                    self._on_stream_lost(stream, error_from_transport(error, self.address))
+                    self._on_stream_lost(produce_call, error_from_transport(error, self.address))
 
     async def _ensure_open(self) -> _ProduceCall | None:
-        if self._open_stream is not None:
-            return self._open_stream
+        if self._open_produce_call is not None:
+            return self._open_produce_call
         try:
-            limits = await self._connection.ready()
-            call = await self._connection.stream(LOG_SERVICE + "Produce")
+            handshake = await self._connection.ready()
+            grpc_stream = await self._connection.stream(LOG_SERVICE + "Produce")
         except ClientError as error:
             self._owner.on_leader_unreachable(self.take_partitions_to_reroute(), error)
             return None
-        stream = self._open_stream = _ProduceCall(call, limits)
-        self._tasks.start(self._receive_loop(stream))
-        return stream
+        produce_call = self._open_produce_call = _ProduceCall(grpc_stream, handshake)
+        self._tasks.start(self._receive_loop(produce_call))
+        return produce_call
 
-    def _build_requests(self, stream: _ProduceCall) -> list[bytes]:
+    def _build_requests(self, produce_call: _ProduceCall) -> list[bytes]:
         """Build the next ProduceRequest, taking one batch from each partition in turn.
 
         The result has two messages if the last batch would make one too large for the node.
@@ -202,62 +208,68 @@ class LeaderStream:
         messages: list[bytes] = []
         parts: list[bytes] = []
         size_bytes = 0
-        wanted_bytes = min(MESSAGE_BYTES_TARGET, stream.limits.message_bytes_max // 2)
-        while self._ready_partitions and stream.has_room and size_bytes < wanted_bytes:
-            queue, _ = self._ready_partitions.popitem(last=False)
-            batch = self._owner.next_batch(queue, self, stream.limits)
+        target_message_bytes = min(MESSAGE_BYTES_TARGET, produce_call.limits.message_bytes_max // 2)
+        while (
+            self._ready_partitions and produce_call.has_room and size_bytes < target_message_bytes
+        ):
+            partition_queue, _ = self._ready_partitions.popitem(last=False)
+            batch = self._owner.next_batch(partition_queue, self, produce_call.limits)
             if batch is None:
                 continue
-            if queue.waiting or queue.overdue:
-                self._ready_partitions[queue] = None  # to the end of the line
+            if partition_queue.waiting or partition_queue.overdue:
+                self._ready_partitions[partition_queue] = None  # to the end of the line
             request_id = self._next_request_id
             self._next_request_id += 1
-            head, payload = encode_produce_entry(batch, request_id)
-            if parts and size_bytes + len(head) + len(payload) > stream.limits.message_bytes_max:
+            entry_prefix, payload = encode_produce_entry(batch, request_id)
+            if (
+                parts
+                and size_bytes + len(entry_prefix) + len(payload)
+                > produce_call.limits.message_bytes_max
+            ):
                 messages.append(b"".join([*parts, self._encoded_request_options]))
                 parts.clear()
-            parts += (head, payload)
-            size_bytes += len(head) + len(payload)
-            stream.unanswered[request_id] = batch
-            stream.unanswered_bytes += len(payload)
+            parts += (entry_prefix, payload)
+            size_bytes += len(entry_prefix) + len(payload)
+            produce_call.unanswered[request_id] = batch
+            produce_call.unanswered_bytes += len(payload)
         return [*messages, b"".join([*parts, self._encoded_request_options])] if parts else []
 
     # Receiving -----------------------------------------------------------------------------
 
-    async def _receive_loop(self, stream: _ProduceCall) -> None:
-        on_response = partial(self._on_response, stream)
+    async def _receive_loop(self, produce_call: _ProduceCall) -> None:
+        on_response = partial(self._on_response, produce_call)
         end_error = await receive_until_closed(
-            stream.call,
+            produce_call.call,
             self._connection,
             ProduceResponse,
             on_response,
-            lambda: bool(stream.unanswered),
+            lambda: bool(produce_call.unanswered),
         )
-        self._on_stream_lost(stream, end_error)
+        self._on_stream_lost(produce_call, end_error)
 
-    def _on_response(self, stream: _ProduceCall, response: ProduceResponse, _: int) -> None:
-        oldest_request_id = next(iter(stream.unanswered), None)
+    def _on_response(self, produce_call: _ProduceCall, response: ProduceResponse, _: int) -> None:
+        oldest_request_id = next(iter(produce_call.unanswered), None)
         for result in response.results:
-            batch = stream.unanswered.pop(result.request_id, None)
+            batch = produce_call.unanswered.pop(result.request_id, None)
             if batch is not None:
-                stream.unanswered_bytes -= len(batch.payload or b"")
+                produce_call.unanswered_bytes -= len(batch.payload or b"")
                 self._owner.on_batch_result(batch, result)
         if response.throttled_ms:
             self._owner.on_throttled(self.address, response.throttled_ms)
-        if response.throttled_ms or oldest_request_id not in stream.unanswered:
-            stream.last_progress_ms = self._clock.monotonic_ms()
+        if response.throttled_ms or oldest_request_id not in produce_call.unanswered:
+            produce_call.last_progress_ms = self._clock.monotonic_ms()
         if self._ready_partitions:
             self._sender_wakeup.set()
 
-    def _on_stream_lost(self, stream: _ProduceCall, error: ClientError) -> None:
-        if stream.is_lost:
+    def _on_stream_lost(self, produce_call: _ProduceCall, error: ClientError) -> None:
+        if produce_call.is_lost:
             return
-        stream.is_lost = True
-        if self._open_stream is stream:
-            self._open_stream = None
+        produce_call.is_lost = True
+        if self._open_produce_call is produce_call:
+            self._open_produce_call = None
         self._connection.forget_handshake()
-        batches = list(stream.unanswered.values())
-        stream.unanswered.clear()
+        batches = list(produce_call.unanswered.values())
+        produce_call.unanswered.clear()
         if batches:
             connection_error = ConnectionLost(
                 error.message,

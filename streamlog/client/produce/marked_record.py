@@ -1,4 +1,6 @@
-"""Adds records with an id or an expiry to batches, on a separate path that others do not pay for.
+"""Adds records that have a deduplication id or an expiry time to a producer's batches.
+
+This is a separate code path, so that it does not slow down ordinary records.
 
 Invariant: either all records of a batch have ids, or none has. A batch with ids is sealed after its
 first record, which keeps other records out, but it accepts more records with ids until it is sent.
@@ -63,11 +65,11 @@ class RecordWithIdOrExpiry:
         self._timestamp_ms = None if timestamp_ms is None else check_timestamp(timestamp_ms)
         self._headers = b"" if headers is None else encode_headers(headers)
         self._flags = DEDUPLICATE if self.record_id else 0
-        marks = Record(record_id=self.record_id)
+        id_and_expiry_record = Record(record_id=self.record_id)
         if expires_at_ms is not None:
-            marks.expires_at_ms = checked_expiry_ms("expires_at_ms", expires_at_ms)
+            id_and_expiry_record.expires_at_ms = checked_expiry_ms("expires_at_ms", expires_at_ms)
             self._flags |= HAS_EXPIRY
-        self._id_and_expiry_fields = marks.SerializeToString()
+        self._id_and_expiry_fields = id_and_expiry_record.SerializeToString()
         self.size_bytes = len(self._encode(0, 0))
 
     def add_to(self, queue: PartitionQueue, accumulator: BatchAccumulator) -> None:
@@ -112,9 +114,11 @@ class RecordWithIdOrExpiry:
         batch.max_timestamp_ms = max(batch.max_timestamp_ms, timestamp_ms)
         return True
 
-    def _encode(self, index: int, delta_ms: int) -> bytes:
-        tail = timestamp_field(delta_ms) + self._id_and_expiry_fields
-        return encode_record(self.key, self._value, tail, self._headers + OFFSET_FIELDS[index])
+    def _encode(self, record_index: int, timestamp_delta_ms: int) -> bytes:
+        trailing_fields = timestamp_field(timestamp_delta_ms) + self._id_and_expiry_fields
+        return encode_record(
+            self.key, self._value, trailing_fields, self._headers + OFFSET_FIELDS[record_index]
+        )
 
 
 def _checked_record_id(record_id: object) -> bytes:

@@ -87,7 +87,10 @@ class OutgoingRecordBatch:
     first_timestamp_ms: int
     max_timestamp_ms: int = field(init=False)
     default_timestamp_ms: int = field(init=False)
-    """The timestamp of records that have none. `default_timestamp_field` is its encoded field."""
+    """The timestamp that records get if they are sent without one, in Unix milliseconds.
+
+    `default_timestamp_field` is the same value, encoded as a record's protobuf field.
+    """
     default_timestamp_field: bytes = b""
     content: bytearray = field(default_factory=bytearray)
     """The serialized RecordSet of `count` records. It is cleared when the payload is built."""
@@ -98,13 +101,19 @@ class OutgoingRecordBatch:
     deliveries: list[tuple[int, int, DeliveryCallback]] | None = None
     """The index, the timestamp and the delivery callback of each record that has a callback."""
     callbacks_cover_batch: bool = False
-    """Whether the callbacks in `deliveries` report for the whole batch, and not for single records."""
+    """Whether a callback in `deliveries` reports the outcome of the whole batch, not of one record.
+
+    A failure then reaches the application through that callback, and does not count as lost records.
+    """
     waiters: list[Callable[[], None]] | None = None
     expected_end_offset: int | None = None
     payload: bytes | None = None
     codec: int = 0
     flags: int = 0
-    """The batch flags HAS_EXPIRY and DEDUPLICATE."""
+    """The header flags that this batch's records need.
+
+    HAS_EXPIRY is set if a record has an expiry time, and DEDUPLICATE if the records have ids.
+    """
     is_compressing: bool = False
     frame_header: bytes | None = None
     """The part of the serialized RecordBatch that precedes the payload."""
@@ -119,7 +128,10 @@ class OutgoingRecordBatch:
     is_resolved: bool = False
     last_error: ClientError | None = None
     earlier_error: ClientError | None = None
-    """The last error before the present attempt. It only explains a timeout during that attempt."""
+    """The error of the batch's previous send attempt, or None.
+
+    It is only used to explain a delivery timeout that occurs during the current attempt.
+    """
 
     def __post_init__(self) -> None:
         self.max_timestamp_ms = self.default_timestamp_ms = self.first_timestamp_ms
@@ -141,13 +153,13 @@ class PartitionQueue:
     max_in_flight: int
     backoff: Backoff
     content_bytes_max: int = BATCH_CONTENT_BYTES_MAX
-    """The uncompressed size that certainly fits into one batch of the topic."""
+    """The most bytes of uncompressed records that are certain to fit into one batch of the topic."""
     identity: ProducerIdentity | None = None
     flags: int = 0
     """The batch flags that all batches of the partition get: TRANSACTIONAL or none."""
     next_sequence: int = 0
     last_batch_had_ids: bool = False
-    """Whether the last batch sent had record ids."""
+    """Whether the records of the last batch that was sent had ids for deduplication."""
     open_batch: OutgoingRecordBatch | None = None
     overdue: bool = False
     """Whether the open batch's linger time has ended. It keeps filling until it can be sent."""
@@ -158,7 +170,10 @@ class PartitionQueue:
     blocked: bool = False
     """Whether the partition is waiting out a backoff."""
     successor: PartitionQueue | None = None
-    """The queue of a recreated topic with the same name. It takes over the waiting batches."""
+    """This partition's `PartitionQueue` in a topic that was recreated with the same name, or None.
+
+    It takes over the batches that still wait here.
+    """
     unknown_since_ms: float | None = None
     """When a leader first said that it does not know the topic."""
 
@@ -175,7 +190,11 @@ class PartitionQueue:
 
     @property
     def should_seal_open_batch(self) -> bool:
-        """Whether to close the open batch for sending, as its `linger_ms` is over and it is next."""
+        """Whether the batch that is being filled should now be closed and sent.
+
+        That is so if its `linger_ms` is over, no other batch waits before it, and another batch may be in
+        flight.
+        """
         return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
     def take_next_batch(self, now_ms: float) -> OutgoingRecordBatch:
@@ -267,20 +286,20 @@ class PartitionQueue:
         self.waiting.extendleft(reversed(moved_batches))
         return unmovable_batches
 
-    def _clear_unstored_sequences(self, order: list[OutgoingRecordBatch]) -> None:
+    def _clear_unstored_sequences(self, ordered_batches: list[OutgoingRecordBatch]) -> None:
         """Take back the sequence numbers of the trailing batches that the leader certainly did not store.
 
         They get new numbers when they are sent again, so a batch that fails leaves no gap.
         """
         if self.waiting and self.waiting[0].base_sequence != NO_SEQUENCE:
             return  # A batch that may have been stored comes after them.
-        keep = 0
-        for index, batch in enumerate(order):
+        kept_batch_count = 0
+        for index, batch in enumerate(ordered_batches):
             if batch.indefinite:
-                keep = index + 1
-        if keep < len(order):
-            self.next_sequence = order[keep].base_sequence
-            for batch in order[keep:]:
+                kept_batch_count = index + 1
+        if kept_batch_count < len(ordered_batches):
+            self.next_sequence = ordered_batches[kept_batch_count].base_sequence
+            for batch in ordered_batches[kept_batch_count:]:
                 batch.base_sequence = NO_SEQUENCE
                 batch.frame_header = None
 

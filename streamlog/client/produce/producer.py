@@ -93,12 +93,19 @@ if TYPE_CHECKING:
     from streamlog.client.transactions.transaction import Transaction
 
 IN_FLIGHT_MAX: Final = 5
-"""The number of batches that a leader remembers per producer and partition."""
+"""The most unacknowledged batches per partition.
+
+It equals the number of batches that a leader remembers per producer and partition to detect
+duplicates.
+"""
 CLOSE_AFTER_ERROR_MS: Final = 5_000
-TRANSACTION_TIMEOUTS_MS: Final = 100, 86_400_000
+TRANSACTION_TIMEOUT_RANGE_MS: Final = 100, 86_400_000
 """The allowed range of `transaction_timeout_ms`. A smaller number was probably meant as seconds."""
-RECORDS_AFTER_DECLINE: Final = 8
-"""The number of records sent one by one after the compiled codec has declined a whole run."""
+RECORDS_SENT_WITHOUT_CODEC: Final = 8
+"""How many records `send_many` sends in Python before it tries the C codec again.
+
+This applies after the codec could not take even the first of the records that it was offered.
+"""
 
 Serializer = Callable[[Any], bytes]
 
@@ -153,7 +160,8 @@ class Producer:
         partitioner: A function that hashes a serialized key to an integer. The partition is the
             hash modulo the number of partitions. The default is CRC-32.
         compressor: A custom compressor that overrides `compression`. It is an object with a
-            `compress` method, and an `offloads` attribute that says whether to run it in a thread.
+            `compress` method, and an `offloads` attribute that says whether that method uses a
+            thread. The producer then calls it earlier.
         client_id: A name for this client in the nodes' logs.
         policy: The timeouts for calls to the cluster. The default is `CallPolicy()`.
         security: The TLS and login settings. By default they are read from environment variables
@@ -223,7 +231,7 @@ class Producer:
         check_range("max_block_ms", max_block_ms, 0, 86_400_000, none=True)
         level = checked_int("level", level, 1, 19)
         transaction_timeout_ms = checked_int(
-            "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS
+            "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUT_RANGE_MS
         )
         if transactional_id is not None:
             _check_transactional_id(transactional_id, idempotence=idempotence)
@@ -295,7 +303,7 @@ class Producer:
             from streamlog.client.transactions import session
 
             # Another producer holds the records, so that an abort can discard all of them with it.
-            make_writer = partial(
+            make_transaction_producer = partial(
                 Producer,
                 bootstrap,
                 linger_ms=linger_ms,
@@ -316,7 +324,7 @@ class Producer:
                 environment=environment,
             )
             self._session = session.TransactionalIdSession(
-                transactional_id, transaction_timeout_ms, self._metadata, make_writer
+                transactional_id, transaction_timeout_ms, self._metadata, make_transaction_producer
             )
 
     async def start(self) -> None:
@@ -578,13 +586,13 @@ class Producer:
             ```
         """
         if self._tracing is not None and self._tracing.is_untraced(headers):
-            with self._tracing.create_span(topic, headers) as with_context:
+            with self._tracing.create_span(topic, headers) as traced_headers:
                 Producer.send_nowait(
                     self,
                     topic,
                     value,
                     key=key,
-                    headers=with_context,
+                    headers=traced_headers,
                     timestamp_ms=timestamp_ms,
                     partition=partition,
                     record_id=record_id,
@@ -650,44 +658,48 @@ class Producer:
         return await self._send_many(topic, records, 0)
 
     async def _send_many(
-        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
+        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], buffered_count: int
     ) -> int:
         """Do the work of `send_many`, and return the total number of records buffered.
 
-        `count` is how many records the application's call has already buffered. Errors number the records
+        `buffered_count` is how many records the application's call has already buffered. Errors number the records
         from there.
         """
-        is_one = isinstance(records, str | BYTES_LIKE) and not self._has_serializer
-        if is_one or not isinstance(records, Iterable | AsyncIterable):
+        is_single_value = isinstance(records, str | BYTES_LIKE) and not self._has_serializer
+        if is_single_value or not isinstance(records, Iterable | AsyncIterable):
             raise TypeError(f"records are {type(records).__name__}; give a list, or use send")
         if self._tracing is None:
-            return await self._buffer_many(topic, records, count)
+            return await self._buffer_many(topic, records, buffered_count)
         with self._tracing.send_span(topic) as span:
-            with_context = span.records(records, lists=not self._has_serializer)
-            total = await self._buffer_many(topic, with_context, count)
-            span.counted(total - count)
-            return total
+            traced_records = span.records(records, lists=not self._has_serializer)
+            total_record_count = await self._buffer_many(topic, traced_records, buffered_count)
+            span.counted(total_record_count - buffered_count)
+            return total_record_count
 
     async def _buffer_many(
-        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], count: int
+        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], buffered_count: int
     ) -> int:
         writer = self._loaded_writer(topic) or await self._wait_for_writer_or_buffer(topic)
         send = writer.send_nowait
 
-        def between_runs(writer: TopicWriter, records: Sequence[Sendable]) -> Iterator[Sendable]:
-            """Send runs of records through the compiled codec, and yield the records between them.
+        def send_with_codec_and_yield_rest(
+            writer: TopicWriter, records: Sequence[Sendable]
+        ) -> Iterator[Sendable]:
+            """Add records to their batches with the C codec, and yield those that Python must send instead.
 
-            A run ends at a record that the codec declines, or when the event loop is due a turn.
+            The codec stops at a record that it cannot handle, or when it is time to yield to the event loop.
             """
-            nonlocal count
+            nonlocal buffered_count
             index = 0
             while index < len(records):
-                stop = index + YIELD_EVERY_RECORDS - 1 - count % YIELD_EVERY_RECORDS
-                end = writer.send_many_with_c_codec(records, index, stop)
-                count += end - index
+                stop_index = index + YIELD_EVERY_RECORDS - 1 - buffered_count % YIELD_EVERY_RECORDS
+                first_unsent_index = writer.send_many_with_c_codec(records, index, stop_index)
+                buffered_count += first_unsent_index - index
                 # After the codec declines a record, it will probably decline the next ones too.
-                index = end + (1 if end > index else RECORDS_AFTER_DECLINE)
-                yield from records[end:index]
+                index = first_unsent_index + (
+                    1 if first_unsent_index > index else RECORDS_SENT_WITHOUT_CODEC
+                )
+                yield from records[first_unsent_index:index]
 
         if (
             compiled.codec is not None
@@ -695,13 +707,13 @@ class Producer:
             and isinstance(writer, TopicWriter)
             and (type(records) is list or type(records) is tuple)
         ):
-            records = between_runs(writer, records)
+            records = send_with_codec_and_yield_rest(writer, records)
         try:
             if not isinstance(records, Iterable):
                 async for record in records:
                     await self._send_one(writer, record)
-                    count += 1
-                return count
+                    buffered_count += 1
+                return buffered_count
             for record in records:
                 try:
                     if self._has_serializer:
@@ -716,15 +728,15 @@ class Producer:
                         await self._send_one(writer, record)
                 except NotReady:
                     await self._send_one(writer, record)
-                count += 1
-                if not count % YIELD_EVERY_RECORDS:
+                buffered_count += 1
+                if not buffered_count % YIELD_EVERY_RECORDS:
                     await asyncio.sleep(0)
         except Exception as error:
-            record_description = f"record {count}"
+            record_description = f"record {buffered_count}"
             if not self._sender.is_transactional:
                 record_description += "; those before it were taken"
             raise with_failed_record_note(error, record_description) from error.__cause__
-        return count
+        return buffered_count
 
     async def _send_one(self, writer: TopicWriter | UnloadedTopicBuffer, record: Sendable) -> None:
         value, key, timestamp_ms, headers = self._serialized_parts(record)
@@ -734,8 +746,8 @@ class Producer:
 
     async def _send_when_room(self, send: Callable[[], None]) -> None:
         """Call `send`, retrying while the buffer is full. Raises BufferFull after `max_block_ms`."""
-        now_ms = self._environment.clock.monotonic_ms
-        deadline_ms = None if self._max_block_ms is None else now_ms() + self._max_block_ms
+        read_clock_ms = self._environment.clock.monotonic_ms
+        deadline_ms = None if self._max_block_ms is None else read_clock_ms() + self._max_block_ms
         while True:
             try:
                 send()
@@ -744,11 +756,11 @@ class Producer:
                 if deadline_ms is None:
                     await self.room()
                     continue
-                left_ms = deadline_ms - now_ms()
-                if left_ms <= 0:
+                remaining_ms = deadline_ms - read_clock_ms()
+                if remaining_ms <= 0:
                     raise
             with suppress(TimeoutError):
-                async with asyncio.timeout(left_ms / 1_000):
+                async with asyncio.timeout(remaining_ms / 1_000):
                     await self.room()
 
     def _serialized_parts(self, record: Sendable) -> RecordParts:
@@ -954,8 +966,8 @@ class Producer:
         Computing it takes time in proportion to the number of pending batches.
         """
         batches = self._accumulator.unacknowledged_batches()
-        in_batches = sum(batch.count for batch in batches)
-        return in_batches + self._topics.records_awaiting_metadata
+        batched_record_count = sum(batch.count for batch in batches)
+        return batched_record_count + self._topics.records_awaiting_metadata
 
     @property
     def last_error(self) -> ClientError | None:
@@ -997,10 +1009,10 @@ class Producer:
         await future
 
     def _raise_if_records_lost(self) -> None:
-        losses = self._sender.lost_records
+        lost_records = self._sender.lost_records
         self._sender.lost_records = LostRecordCount()
-        if losses.first_error is not None:
-            raise RecordsLost(losses.records, losses.first_error)
+        if lost_records.first_error is not None:
+            raise RecordsLost(lost_records.records, lost_records.first_error)
 
     # Internals -------------------------------------------------------------------------------
 
@@ -1015,9 +1027,9 @@ class Producer:
         self._fatal_error = error
         self._topics.fail(error)
 
-    def _on_batch_sealed(self, queue: PartitionQueue) -> None:
-        self._topics.on_batch_sealed(queue)
-        self._sender.on_batch_sealed(queue)
+    def _on_batch_sealed(self, partition_queue: PartitionQueue) -> None:
+        self._topics.on_batch_sealed(partition_queue)
+        self._sender.on_batch_sealed(partition_queue)
 
     def _make_writer(self, cached_topic: CachedTopic) -> TopicWriter:
         first_sticky_partition = int(
@@ -1032,10 +1044,10 @@ class Producer:
             self._loop_guard,
         )
 
-    def _make_partition_queue(self, view: CachedTopic, partition: int) -> PartitionQueue:
+    def _make_partition_queue(self, cached_topic: CachedTopic, partition: int) -> PartitionQueue:
         return PartitionQueue(
-            view.name,
-            view.topic_id,
+            cached_topic.name,
+            cached_topic.topic_id,
             partition,
             idempotent=self._idempotent,
             max_in_flight=self._max_in_flight,
@@ -1044,15 +1056,15 @@ class Producer:
 
     def _on_metadata_refreshed(self) -> None:
         """Adapt to topics that have gained partitions or have been recreated."""
-        for queue in self._topics.apply_new_metadata():
-            self._sender.on_topic_recreated(queue)
+        for partition_queue in self._topics.apply_new_metadata():
+            self._sender.on_topic_recreated(partition_queue)
 
 
-def _check_transactional_id(name: str, *, idempotence: bool) -> None:
-    check_text(transactional_id=name)
-    if not (1 <= len(name) <= 249 and name.isprintable()):
+def _check_transactional_id(transactional_id: str, *, idempotence: bool) -> None:
+    check_text(transactional_id=transactional_id)
+    if not (1 <= len(transactional_id) <= 249 and transactional_id.isprintable()):
         raise ValueError(
-            f"transactional_id is {name[:60]!r}, with {len(name)} characters; give 1 to 249"
+            f"transactional_id is {transactional_id[:60]!r}, with {len(transactional_id)} characters; give 1 to 249"
             " printable characters"
         )
     if not idempotence:

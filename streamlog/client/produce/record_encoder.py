@@ -23,7 +23,7 @@ RECORDS_MAX: Final = 16_384
 """The most records in one batch."""
 HEADER_NAME_BYTES_MAX: Final = 255
 BATCH_CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The largest uncompressed payload."""
+"""The most bytes that the records of one batch may have before compression."""
 TIMESTAMP_BITS: Final = 62
 TIMESTAMP_MS_MAX: Final = 2**TIMESTAMP_BITS - 1
 TIMESTAMP_MS_MIN: Final = -TIMESTAMP_MS_MAX
@@ -44,7 +44,7 @@ The table is assembled from single bytes because every import pays for it, and 1
 """
 
 OFFSET_FIELDS: Final = (b"", *(b"\x20" + delta for delta in VARINTS[1:]))
-"""The encoded field `offset_delta`, by its value."""
+"""A table of a record's encoded protobuf field `offset_delta`, indexed by the delta."""
 
 BYTES_LIKE: Final = bytes | bytearray | memoryview
 _HEADERS_HINT: Final = "give pairs of a name (str) and a value (bytes or None)"
@@ -113,7 +113,7 @@ def encode_headers(headers: Headers) -> bytes:
     Raises ValueError if a limit is exceeded, or TypeError unless each header is a pair of a str and
     bytes or None.
     """
-    parts: list[bytes] = []
+    encoded_headers: list[bytes] = []
     for header in header_pairs(headers):
         if not isinstance(header, tuple | list) or len(header) != 2:
             raise TypeError(f"a header is of type {type(header).__name__}; {_HEADERS_HINT}")
@@ -130,15 +130,17 @@ def encode_headers(headers: Headers) -> bytes:
                 f"{Reason.INVALID_BATCH.name}: header name of {len(encoded_name)} bytes; "
                 f"allowed are 1 to {HEADER_NAME_BYTES_MAX}"
             )
-        content = b"\x0a%b%b" % (encode_varint_cached(len(encoded_name)), encoded_name)
+        encoded_header = b"\x0a%b%b" % (encode_varint_cached(len(encoded_name)), encoded_name)
         if value is not None:
-            content += b"\x12%b%b" % (encode_varint_cached(len(value)), value)
-        parts.append(b"\x1a%b%b" % (encode_varint_cached(len(content)), content))
-    if len(parts) > HEADERS_MAX:
-        raise ValueError(
-            f"{Reason.INVALID_BATCH.name}: {len(parts)} headers; at most {HEADERS_MAX}"
+            encoded_header += b"\x12%b%b" % (encode_varint_cached(len(value)), value)
+        encoded_headers.append(
+            b"\x1a%b%b" % (encode_varint_cached(len(encoded_header)), encoded_header)
         )
-    return b"".join(parts)
+    if len(encoded_headers) > HEADERS_MAX:
+        raise ValueError(
+            f"{Reason.INVALID_BATCH.name}: {len(encoded_headers)} headers; at most {HEADERS_MAX}"
+        )
+    return b"".join(encoded_headers)
 
 
 def to_bytes(value: bytes | bytearray | memoryview) -> bytes:
@@ -161,16 +163,22 @@ def encode_record(
     if key is not None:
         if type(key) is not bytes:
             key = to_bytes(key)
-        size = len(key)
-        key_part = b"\x0a%b%b" % (VARINTS[size] if size < RECORDS_MAX else varint(size), key)
+        size_bytes = len(key)
+        key_part = b"\x0a%b%b" % (
+            VARINTS[size_bytes] if size_bytes < RECORDS_MAX else varint(size_bytes),
+            key,
+        )
     if value is not None:
         if type(value) is not bytes:
             value = to_bytes(value)
-        size = len(value)
-        value_part = b"\x12%b%b" % (VARINTS[size] if size < RECORDS_MAX else varint(size), value)
-    length = len(key_part) + len(value_part) + len(offset_field) + len(tail)
+        size_bytes = len(value)
+        value_part = b"\x12%b%b" % (
+            VARINTS[size_bytes] if size_bytes < RECORDS_MAX else varint(size_bytes),
+            value,
+        )
+    record_size_bytes = len(key_part) + len(value_part) + len(offset_field) + len(tail)
     return b"\x0a%b%b%b%b%b" % (
-        encode_varint_cached(length),
+        encode_varint_cached(record_size_bytes),
         key_part,
         value_part,
         offset_field,

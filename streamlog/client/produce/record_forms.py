@@ -8,8 +8,11 @@ from streamlog.client.errors import SchemaMismatch
 from streamlog.client.produce.record_encoder import Headers
 
 Sendable = Any
-"""A value, or a tuple (key, value), (key, value, timestamp_ms) or (key, value, timestamp_ms,
-headers); each of them may be None."""
+"""A record as `send_many` and `append_batch` accept it.
+
+It is a bare value, or a tuple (key, value), (key, value, timestamp_ms) or (key, value,
+timestamp_ms, headers). Each of these parts may be None.
+"""
 _TUPLE_FORMS_TEXT = (
     "(key, value), (key, value, timestamp_ms) or (key, value, timestamp_ms, headers)"
 )

@@ -45,10 +45,13 @@ from streamlog.model.text import format_count
 from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerResponse, ProduceResult
 
 CORRUPT_ATTEMPTS_MAX: Final = 3
-"""The most attempts for a batch that arrives corrupt. After that, the damage must be local."""
+"""The most times that a batch is sent if the leader keeps finding it corrupt.
+
+After that, the damage must have happened in the producer and not in transit.
+"""
 UNKNOWN_TOPIC_WAIT_MS: Final = 5_000
 """How long to retry an unknown topic. A new leader may learn of the topic a little late."""
-HOUSEKEEPING_MS_MAX: Final = 500
+TIMEOUT_CHECK_INTERVAL_MS_MAX: Final = 500
 
 _BUSY_REASONS: Final = frozenset(
     {
@@ -59,11 +62,16 @@ _BUSY_REASONS: Final = frozenset(
         Reason.SCHEMA_REGISTRY_UNAVAILABLE.name,
     }
 )
-"""The error reasons that come from the correct leader, so that a metadata refresh would not help."""
+"""The error reasons with which a partition's actual leader refuses a batch for the time being.
+
+The leader has not changed, so a metadata refresh would not help.
+"""
 _SEQUENCE_REASONS: Final = frozenset(
     {Reason.OUT_OF_ORDER_SEQUENCE.name, Reason.PRODUCER_FENCED.name}
 )
-_UNKNOWN_REASONS: Final = frozenset({Reason.UNKNOWN_TOPIC.name, Reason.UNKNOWN_PARTITION.name})
+_UNKNOWN_TOPIC_REASONS: Final = frozenset(
+    {Reason.UNKNOWN_TOPIC.name, Reason.UNKNOWN_PARTITION.name}
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +98,10 @@ class ProducerSender:
     """
 
     accumulator: BatchAccumulator
-    """The accumulator. It is set once, right after both objects are created."""
+    """The `BatchAccumulator` that holds the producer's batches and accounts for their memory.
+
+    It is set once, right after both objects are created.
+    """
 
     def __init__(
         self,
@@ -157,17 +168,17 @@ class ProducerSender:
         await self._tasks.close()
         for stream in self._streams.values():
             await stream.close()
-        for handle, _ in self._partitions_in_backoff.values():
-            handle.cancel()
+        for backoff_timer, _ in self._partitions_in_backoff.values():
+            backoff_timer.cancel()
         self._fail_all(closed_error("producer"))
 
     def on_defect(self, error: BaseException) -> None:
         """Fail all batches with ClientDefect and stop sending, because a background task has crashed."""
         if not self._closed:
             self._closed = True
-            broken = client_defect_error("producer", error)
-            self._on_fatal_error(broken)
-            self._fail_all(broken)
+            defect_error = client_defect_error("producer", error)
+            self._on_fatal_error(defect_error)
+            self._fail_all(defect_error)
 
     def _fail_all(self, error: ClientError) -> None:
         self.accumulator.seal_all()  # nothing may join a batch that has failed
@@ -242,10 +253,10 @@ class ProducerSender:
         if self._metadata.leader_address(queue.topic_id, queue.partition) != stream.address:
             self.submit_if_ready(queue)
             return None
-        view = self._metadata.known_topic(queue.topic)
+        cached_topic = self._metadata.known_topic(queue.topic)
         limit_bytes = limits.batch_bytes_max
-        if view is not None and view.batch_bytes_max:
-            limit_bytes = min(limit_bytes, view.batch_bytes_max)
+        if cached_topic is not None and cached_topic.batch_bytes_max:
+            limit_bytes = min(limit_bytes, cached_topic.batch_bytes_max)
         self._seal_if_linger_expired(queue)
         while queue.may_send:
             if self._policy.idempotent and queue.identity is None:
@@ -260,23 +271,28 @@ class ProducerSender:
             if size_bytes > limit_bytes and batch.base_sequence == NO_SEQUENCE:
                 queue.waiting.popleft()
                 # A node takes no batch that is larger than a message.
-                name = "max.batch.bytes of the topic"
+                limit_setting_name = "max.batch.bytes of the topic"
                 if limit_bytes == limits.message_bytes_max:
-                    name = f"message.bytes of {stream.address}"
+                    limit_setting_name = f"message.bytes of {stream.address}"
                 message = (
                     f"{queue.topic}/{queue.partition}: a batch of {format_count(batch.count, 'record')}"
-                    f" has {size_bytes} bytes, but the limit is {limit_bytes} ({name})"
+                    f" has {size_bytes} bytes, but the limit is {limit_bytes} ({limit_setting_name})"
                 )
-                metadata = {"batch_bytes": str(size_bytes), "max_batch_bytes": str(limit_bytes)}
+                error_metadata = {
+                    "batch_bytes": str(size_bytes),
+                    "max_batch_bytes": str(limit_bytes),
+                }
                 self._report_batch_outcome(
-                    batch, error=local_error(Reason.BATCH_TOO_LARGE, message, metadata)
+                    batch, error=local_error(Reason.BATCH_TOO_LARGE, message, error_metadata)
                 )
                 self._seal_if_linger_expired(queue)
                 continue
             queue.take_next_batch(self._clock.monotonic_ms())
             self.sent_bytes += size_bytes
             if batch.frame_header is None:
-                batch.frame_header = encode_batch_header(batch, view.routing_epoch if view else 0)
+                batch.frame_header = encode_batch_header(
+                    batch, cached_topic.routing_epoch if cached_topic else 0
+                )
             return batch
         return None
 
@@ -343,7 +359,7 @@ class ProducerSender:
             return self._policy.idempotent
         if error.reason == Reason.CORRUPT_BATCH.name:
             return batch.attempts < CORRUPT_ATTEMPTS_MAX
-        if error.reason in _UNKNOWN_REASONS:
+        if error.reason in _UNKNOWN_TOPIC_REASONS:
             now_ms = self._clock.monotonic_ms()
             if queue.unknown_since_ms is None:
                 queue.unknown_since_ms = now_ms
@@ -395,16 +411,16 @@ class ProducerSender:
             self._metadata.request_refresh()
 
     def _end_backoff(self, queue: PartitionQueue) -> None:
-        handle, _ = self._partitions_in_backoff.pop(queue)
-        handle.cancel()
+        backoff_timer, _ = self._partitions_in_backoff.pop(queue)
+        backoff_timer.cancel()
         queue.blocked = False
         self.submit_if_ready(queue)
 
     def _on_metadata_refreshed(self) -> None:
         """Reroute the partitions whose leader has changed."""
         for queue in [*self._partitions_in_backoff, *self._leaderless_partitions]:
-            if denial := self._metadata.access_error(queue.topic):
-                self._fail_waiting_batches(queue, denial)
+            if access_error := self._metadata.access_error(queue.topic):
+                self._fail_waiting_batches(queue, access_error)
         is_waiting_for_leader = False
         for queue, (_, failed_leader_address) in list(self._partitions_in_backoff.items()):
             if failed_leader_address is None:
@@ -491,11 +507,11 @@ class ProducerSender:
             failure: ClientError | None = None
             if self._producer_identity is None:
                 try:
-                    answer = await self._metadata.call_any_node(
+                    response = await self._metadata.call_any_node(
                         InitProducerRequest(), InitProducerResponse, idempotent=True
                     )
                     self._producer_identity = ProducerIdentity(
-                        answer.producer_id, answer.producer_epoch
+                        response.producer_id, response.producer_epoch
                     )
                 except ClientError as error:
                     failure = error
@@ -510,8 +526,8 @@ class ProducerSender:
 
     async def _timeout_check_loop(self) -> None:
         """Periodically fail batches past `delivery_timeout_ms`, and cancel streams that do not answer."""
-        shortest_ms = min(self._policy.delivery_timeout_ms, self._policy.request_timeout_ms)
-        period_ms = max(5.0, min(HOUSEKEEPING_MS_MAX, shortest_ms / 10))
+        shortest_timeout_ms = min(self._policy.delivery_timeout_ms, self._policy.request_timeout_ms)
+        period_ms = max(5.0, min(TIMEOUT_CHECK_INTERVAL_MS_MAX, shortest_timeout_ms / 10))
         while True:
             await asyncio.sleep(period_ms / 1000)
             now_ms = self._clock.monotonic_ms()
@@ -522,8 +538,11 @@ class ProducerSender:
                 if overdue_ms >= batch.throttled_ms:
                     self._fail_timed_out_batch(batch)
             for stream in self._streams.values():
-                since_ms = stream.stalled_since_ms()
-                if since_ms is not None and now_ms - since_ms >= self._policy.request_timeout_ms:
+                stalled_since_ms = stream.stalled_since_ms()
+                if (
+                    stalled_since_ms is not None
+                    and now_ms - stalled_since_ms >= self._policy.request_timeout_ms
+                ):
                     message = (
                         f"{stream.address} did not answer within "
                         f"{self._policy.request_timeout_ms:.0f} ms"
@@ -577,13 +596,13 @@ class ProducerSender:
         if error is not None and not batch.callbacks_cover_batch and len(deliveries) < batch.count:
             self.count_lost_records(batch.count - len(deliveries), error)
         queue = batch.queue
-        for index, timestamp_ms, on_delivery in deliveries:
+        for record_index, timestamp_ms, on_delivery in deliveries:
             if error is not None:
                 call_and_log_errors(on_delivery, None, error)
             else:
-                offset = base_offset + index if base_offset >= 0 else -1
+                offset = base_offset + record_index if base_offset >= 0 else -1
                 if offsets:
-                    offset = offsets[index]
+                    offset = offsets[record_index]
                 stored_timestamp_ms = append_time_ms if append_time_ms > 0 else timestamp_ms
                 record_metadata = RecordMetadata(
                     queue.topic, queue.partition, offset, stored_timestamp_ms

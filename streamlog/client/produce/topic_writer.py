@@ -43,8 +43,11 @@ from streamlog.model.errors import Reason
 from streamlog.model.partitioning import default_partitioner
 from streamlog.model.text import format_count
 
-_VARINTS_END: Final = RECORDS_MAX - 64
-"""For a record smaller than this, every length has its varint in the table."""
+_SMALL_VALUE_BYTES_LIMIT: Final = RECORDS_MAX - 64
+"""A value with fewer bytes than this is encoded on the fast path.
+
+Every length in such a record can be looked up in the precomputed `VARINTS` table.
+"""
 _STICKY_CANDIDATES_MAX: Final = 4
 """How many of the following partitions are compared when keyless records move to a new one."""
 STICKY_MS: Final = 100
@@ -78,7 +81,7 @@ class TopicWriter:
         )
         self._queues: list[PartitionQueue] = []
         self._queues_for_keyed_records: tuple[PartitionQueue, ...] = ()
-        """The partitions that keys are spread over."""
+        """The `PartitionQueue` of each partition that a record's key can be hashed to."""
         self._sticky_queue: PartitionQueue
         self._sticky_partition = first_partition
         self._sticky_bytes = 0
@@ -115,7 +118,7 @@ class TopicWriter:
 
     @property
     def queues(self) -> list[PartitionQueue]:
-        """The queue of each partition."""
+        """The `PartitionQueue` with the pending batches of each partition, in partition order."""
         return self._queues
 
     def send_nowait(
@@ -192,11 +195,11 @@ class TopicWriter:
                 batch = self._accumulator.open(queue, timestamp_ms)
             elif queue.overdue and timestamp_ms is None:
                 timestamp_ms = self._accumulator.clock.wall_ms()
-            index = batch.count
-            if index == RECORDS_MAX:
+            record_index = batch.count
+            if record_index == RECORDS_MAX:
                 self._accumulator.seal(queue)
                 continue
-            offset_part = OFFSET_FIELDS[index]
+            offset_part = OFFSET_FIELDS[record_index]
             if header_part:
                 offset_part = header_part + offset_part
             if timestamp_ms is None:
@@ -209,15 +212,19 @@ class TopicWriter:
                 if (
                     key is None
                     and type(value) is bytes
-                    and (size := len(value)) < _VARINTS_END
+                    and (value_size_bytes := len(value)) < _SMALL_VALUE_BYTES_LIMIT
                     and not header_part
                 ):
-                    value_length = VARINTS[size]
+                    encoded_value_length = VARINTS[value_size_bytes]
                     encoded_record = b"\x0a%b\x12%b%b%b%b" % (
                         VARINTS[
-                            1 + len(value_length) + size + len(offset_part) + len(timestamp_part)
+                            1
+                            + len(encoded_value_length)
+                            + value_size_bytes
+                            + len(offset_part)
+                            + len(timestamp_part)
                         ],
-                        value_length,
+                        encoded_value_length,
                         value,
                         offset_part,
                         timestamp_part,
@@ -244,9 +251,9 @@ class TopicWriter:
                 check_functions(on_delivery=on_delivery)
             if batch.deliveries is None:
                 batch.deliveries = []
-            batch.deliveries.append((index, record_timestamp_ms, on_delivery))
+            batch.deliveries.append((record_index, record_timestamp_ms, on_delivery))
         batch.content += encoded_record
-        batch.count = index + 1
+        batch.count = record_index + 1
         if record_timestamp_ms > batch.max_timestamp_ms:  # noqa: PLR1730  # max() is slower
             batch.max_timestamp_ms = record_timestamp_ms
 
@@ -298,9 +305,10 @@ class TopicWriter:
         self._sticky_queue = self._queues[self._sticky_partition]
 
     def on_batch_sealed(self, queue: PartitionQueue, size_bytes: int, now_ms: float) -> None:
-        """Note a completed batch, and switch the partition for records without a key if it is time.
+        """Note a completed batch, and move records without a key to another partition if it is time.
 
-        That happens once the current partition has had enough bytes or time, or has batches queued up.
+        They move once their current partition has received half of `batch_bytes`, has been used for
+        `STICKY_MS`, or has several batches waiting to be sent.
         """
         if queue is not self._sticky_queue:
             return
@@ -334,8 +342,8 @@ def batch_too_large_error(count: int, size_bytes: int) -> ClientError:
     )
 
 
-def _content_bytes_max(view: CachedTopic) -> int:
+def _content_bytes_max(cached_topic: CachedTopic) -> int:
     """Return how many bytes of uncompressed records fit into one batch under the topic's size limit."""
-    if not view.batch_bytes_max:
+    if not cached_topic.batch_bytes_max:
         return BATCH_CONTENT_BYTES_MAX
-    return view.batch_bytes_max - PREFIX_BYTES
+    return cached_topic.batch_bytes_max - PREFIX_BYTES

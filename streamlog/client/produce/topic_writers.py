@@ -1,6 +1,6 @@
-"""A producer's topics: a writer for each loaded topic, and a holding area for each other one.
+"""Keeps a producer's state per topic: a writer, or a buffer until the topic's metadata is loaded.
 
-Invariant: a topic is never in both, so held records are sent before later ones.
+Invariant: a topic never has both, so buffered records are sent before later ones.
 """
 
 from __future__ import annotations
@@ -39,16 +39,16 @@ class TopicWriters:
         lose: Callable[[int, ClientError], None],
         on_defect: Callable[[BaseException], None],
     ) -> None:
-        """Start without any topics.
+        """Create an empty set of topic writers for a producer.
 
         Args:
-            metadata: The producer's view of the cluster.
-            accumulator: The producer's accumulator.
+            metadata: The producer's cache of the cluster's metadata.
+            accumulator: The producer's accumulator, which manages its batches and their memory.
             clock: The producer's clock.
             metadata_timeout_ms: How long a record waits for its topic's metadata.
-            make_writer: Creates the writer of a topic that has been loaded.
+            make_writer: Creates the writer of a topic whose metadata has been loaded.
             lose: Counts failed records that have no callback.
-            on_defect: Receives an unexpected exception of a loading task.
+            on_defect: Receives an unexpected exception of a task that loads metadata.
         """
         self.known: dict[str, TopicWriter] = {}
         """The writers of the loaded topics, by name."""
@@ -114,7 +114,11 @@ class TopicWriters:
         self.fail(error)
 
     def apply_new_metadata(self) -> list[PartitionQueue]:
-        """Apply new metadata to all writers, and return the old queues of recreated topics."""
+        """Apply refreshed metadata to all topic writers.
+
+        Return the `PartitionQueue`s of topics that were deleted and recreated. Their waiting batches must
+        move to the new topic.
+        """
         abandoned_queues: list[PartitionQueue] = []
         for writer in self._all_writers():
             cached_topic = self._metadata.known_topic(writer.topic)
@@ -136,20 +140,20 @@ class TopicWriters:
         writer.on_batch_sealed(queue, len(batch.content), self._clock.monotonic_ms())
         if queue.topic in self._warned_topics:
             return
-        stamp_ms = batch.max_timestamp_ms
-        if 0 <= stamp_ms < PLAUSIBLE_TIMESTAMP_MS_MIN:
+        max_timestamp_ms = batch.max_timestamp_ms
+        if 0 <= max_timestamp_ms < PLAUSIBLE_TIMESTAMP_MS_MIN:
             self._warned_topics[queue.topic] = None
             LOG.warning(
                 "timestamps_look_like_seconds",
-                extra={"topic": queue.topic, "timestamp_ms": stamp_ms},
+                extra={"topic": queue.topic, "timestamp_ms": max_timestamp_ms},
             )
-        elif 0 < writer.retention_ms < self._clock.wall_ms() - stamp_ms:
+        elif 0 < writer.retention_ms < self._clock.wall_ms() - max_timestamp_ms:
             self._warned_topics[queue.topic] = None
             LOG.warning(
                 "records_expired_already",
                 extra={
                     "topic": queue.topic,
-                    "timestamp_ms": stamp_ms,
+                    "timestamp_ms": max_timestamp_ms,
                     "retention_ms": writer.retention_ms,
                 },
             )
@@ -167,13 +171,13 @@ class TopicWriters:
             raise self._closed_error
         return self.known.get(topic) or self.get_or_start_loading(topic)
 
-    async def _load_topic(self, topic: UnloadedTopicBuffer) -> None:
+    async def _load_topic(self, topic_buffer: UnloadedTopicBuffer) -> None:
         """Fetch a topic's metadata, and register its writer.
 
         If that fails, the topic is forgotten, so that its next record starts another attempt.
         """
-        writer = await topic.load()
-        del self._unloaded_topics[topic.name]
+        writer = await topic_buffer.load()
+        del self._unloaded_topics[topic_buffer.name]
         if writer is not None:
             writer.closed_error = self._closed_error
             self.known[writer.topic] = writer

@@ -38,7 +38,7 @@ from streamlog.client.transport import ClientClock
 from streamlog.model.errors import Reason
 
 RECORD_OVERHEAD_BYTES: Final = 256
-"""The memory that a held record takes in addition to its bytes."""
+"""The memory counted for a record that waits for its topic's metadata, in addition to its bytes."""
 YIELD_EVERY_RECORDS: Final = 1_024
 
 
@@ -69,21 +69,22 @@ class UnloadedTopicBuffer:
         lose: Callable[[int, ClientError], None],
         place_of: Callable[[str], TopicWriter | UnloadedTopicBuffer],
     ) -> None:
-        """Start without any records.
+        """Create an empty buffer for the records of a topic whose metadata is not loaded yet.
 
         Args:
             name: The name of the topic.
-            metadata: The producer's view of the cluster.
-            accumulator: The producer's accumulator.
+            metadata: The producer's cache of the cluster's metadata.
+            accumulator: The producer's accumulator, which manages its batches and their memory.
             clock: The producer's clock.
             metadata_timeout_ms: How long a record waits for a cluster that does not answer.
-            make_writer: Creates the topic's writer once it is loaded.
+            make_writer: Creates the topic's writer once its metadata is loaded.
             lose: Counts failed records that have no callback.
-            place_of: Returns where records go after this holding area has ended.
+            place_of: Returns the writer or the new buffer that takes the topic's records once this
+                buffer accepts no more.
         """
         self.name = name
         self.writer: TopicWriter | None = None
-        """The writer, as soon as the topic is loaded. The held records go to it first."""
+        """The topic's writer, or None until its metadata is loaded. It gets the buffered records first."""
         self._has_ended = False
         """Whether loading has ended, so that this buffer accepts no more records."""
         self._make_writer = make_writer
@@ -202,13 +203,13 @@ class UnloadedTopicBuffer:
         """
         while self._waiting:
             try:
-                view = await self._metadata.topic(
+                cached_topic = await self._metadata.topic(
                     self.name,
                     partitions=self._needed_partition_count,
                     since_ms=self._waiting[0].since_ms,
                     timeout_ms=self._metadata_timeout_ms,
                 )
-                self.writer = self._make_writer(view)
+                self.writer = self._make_writer(cached_topic)
             except ClientError as error:
                 self._fail_timed_out(error)
             else:
@@ -220,15 +221,17 @@ class UnloadedTopicBuffer:
 
     def _fail_timed_out(self, error: ClientError) -> None:
         """After a failed metadata request, fail the oldest record and any others that timed out."""
-        wait_ms = self._metadata_timeout_ms if error.retriable else 0.0
+        allowed_wait_ms = self._metadata_timeout_ms if error.retriable else 0.0
         if error.reason == Reason.UNKNOWN_TOPIC.name:
-            wait_ms = self._metadata.policy.unknown_topic_wait_ms
-        until_ms = max(self._waiting[0].since_ms, self._clock.monotonic_ms() - wait_ms)
-        while self._waiting and self._waiting[0].since_ms <= until_ms:
+            allowed_wait_ms = self._metadata.policy.unknown_topic_wait_ms
+        accepted_cutoff_ms = max(
+            self._waiting[0].since_ms, self._clock.monotonic_ms() - allowed_wait_ms
+        )
+        while self._waiting and self._waiting[0].since_ms <= accepted_cutoff_ms:
             self._fail_oldest_entry(error)
 
     async def _hand_over(self, writer: TopicWriter) -> None:
-        count = 0
+        handed_over_count = 0
         while self._waiting:
             entry = self._pop_entry()
             self._accumulator.give(entry.size_bytes)
@@ -239,19 +242,19 @@ class UnloadedTopicBuffer:
                 entry.fail(as_client_error(error))
             finally:
                 self._accumulator.replayed_record_accepted_ms = None
-            count += 1
-            if not count % YIELD_EVERY_RECORDS:
+            handed_over_count += 1
+            if not handed_over_count % YIELD_EVERY_RECORDS:
                 await asyncio.sleep(0)
 
     def _add_entry(
         self,
-        records: int,
+        record_count: int,
         size_bytes: int,
         send: Callable[[TopicWriter], None],
         fail: Callable[[ClientError], None],
     ) -> None:
         now_ms = self._clock.monotonic_ms()
-        self._waiting.append(_EntryAwaitingMetadata(now_ms, records, size_bytes, send, fail))
+        self._waiting.append(_EntryAwaitingMetadata(now_ms, record_count, size_bytes, send, fail))
 
     def _fail_oldest_entry(self, error: ClientError) -> None:
         entry = self._pop_entry()

@@ -9,6 +9,6 @@
 - `receipts` receives and settles messages without any state, for gateways.
 - `admin`, `peek` and `redrive` have the methods of `Admin` for queues and their dead letters.
   `bindings` and `dead_letter` have the values that those methods take and return.
-- `count_scheduled_messages` and `sqs_dead_letters` look up facts about a queue for the command line and the
+- `scheduled_count` and `sqs_dead_letters` look up facts about a queue for the command line and the
   console.
 """

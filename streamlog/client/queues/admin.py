@@ -191,10 +191,10 @@ class QueueAdminMethods:
         if partitions and not create_topic:
             raise ValueError(f"partitions is {partitions}, which needs create_topic=True")
         request = pb.CreateQueueRequest(queue=name, definition=definition, from_end=bool(from_end))
-        has_own_dead_letters = DEAD_LETTER_TOPIC_SETTING not in definition.settings
-        if has_own_dead_letters:
+        uses_default_dead_letter_topic = DEAD_LETTER_TOPIC_SETTING not in definition.settings
+        if uses_default_dead_letter_topic:
             request.definition.settings[DEAD_LETTER_TOPIC_SETTING] = f"{name}.dlq"
-        if has_own_dead_letters or create_topic:
+        if uses_default_dead_letter_topic or create_topic:
             request.validate_only = True  # A refusal must leave no topic behind.
             try:
                 if not (
@@ -204,10 +204,10 @@ class QueueAdminMethods:
             except TopicUnknown:
                 if not create_topic:
                     raise
-                if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC_SETTING):
-                    await self._require_topic(dead_letters)  # Validation leaves this one out.
+                if dead_letter_topic := definition.settings.get(DEAD_LETTER_TOPIC_SETTING):
+                    await self._require_topic(dead_letter_topic)  # Validation leaves this one out.
                 await self._create_topics_of_queue(request, partitions)
-            if has_own_dead_letters:
+            if uses_default_dead_letter_topic:
                 await self._create_missing_topic(f"{name}.dlq", 1, {"retention.ms": "-1"})
             request.validate_only = False
         return (await call_queue_service(self._metadata, request, pb.CreateQueueResponse)).created
@@ -228,9 +228,10 @@ class QueueAdminMethods:
     async def _create_topics_of_queue(
         self, request: pb.CreateQueueRequest, partitions: int
     ) -> None:
-        """Create the missing topics that a new queue reads, after a node has accepted the rest.
+        """Create the topics that a new queue will read, unless they exist.
 
-        Raises QueueExists if a queue of that name already reads other topics.
+        Call this after a node has validated the rest of the queue's definition. Raises QueueExists if a
+        queue of that name already reads other topics.
         """
         topics = list(dict.fromkeys(binding.topic for binding in request.definition.bindings))
         with suppress(QueueUnknown):

@@ -10,7 +10,7 @@ from typing import Final
 from streamlog.client.arguments import check_range, check_text, checked_list
 from streamlog.v1 import queue_service_pb2 as pb
 
-_CONDITION_LISTS: Final = ("all_of", "any_of", "none_of")
+_CONDITION_FIELD_NAMES: Final = ("all_of", "any_of", "none_of")
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +48,8 @@ class HeaderCondition:
                 object.__setattr__(self, name, value.encode())
             elif not isinstance(value, bytes | None):
                 raise TypeError(f"{name} is {value!r}; give text or bytes, or least and most")
-        tests = self.equals, self.prefix, self.most if self.least is None else self.least
-        if tests.count(None) < 2:
+        given_tests = self.equals, self.prefix, self.most if self.least is None else self.least
+        if given_tests.count(None) < 2:
             raise ValueError(f"header {self.name!r}: give one of equals, prefix, least and most")
 
 
@@ -85,7 +85,7 @@ class Binding:
 
     def __post_init__(self) -> None:
         check_text(topic=self.topic, key=self.key)
-        for name in _CONDITION_LISTS:
+        for name in _CONDITION_FIELD_NAMES:
             conditions = tuple(checked_list(name, getattr(self, name)))
             if not all(isinstance(condition, HeaderCondition) for condition in conditions):
                 raise TypeError(f"{name} is {conditions!r}; give a list of HeaderCondition")
@@ -97,7 +97,7 @@ def binding_to_proto(binding: Binding) -> pb.Binding:
     if not isinstance(binding, Binding):
         raise TypeError(f"a binding is {binding!r}; give a Binding")
     message = pb.Binding(topic=binding.topic, filter={"key_pattern": binding.key})
-    for name in _CONDITION_LISTS:
+    for name in _CONDITION_FIELD_NAMES:
         for condition in getattr(binding, name):
             bounds = pb.NumberRange(least=condition.least, most=condition.most)
             getattr(message.filter, name).add(
@@ -115,7 +115,7 @@ def binding_from_proto(message: pb.Binding) -> Binding:
     """Convert a protobuf message to a binding."""
     condition_lists = {
         name: [_condition_from_proto(condition) for condition in getattr(message.filter, name)]
-        for name in _CONDITION_LISTS
+        for name in _CONDITION_FIELD_NAMES
     }
     return Binding(message.topic, key=message.filter.key_pattern, **condition_lists)
 

@@ -1,10 +1,13 @@
-"""Keeps a Consume stream to a queue's coordinator, on which polls and settlements travel together.
+"""Keeps a gRPC Consume stream open to a queue's coordinator, for polls and settlements.
 
-The stream only makes a worker faster. While there is none, the worker calls Receive and Settle at
-any node, and those calls also report why a queue cannot be used. A worker therefore also works with
-older nodes, and when it can reach only its bootstrap address.
+A poll is a request for messages. A settlement acknowledges, nacks, rejects, releases or extends
+messages. The stream only makes a worker faster. While there is none, the worker calls Receive and
+Settle at any node, and those calls also report why a queue cannot be used. A worker therefore also
+works with older nodes, and when it can reach only its bootstrap address.
 
-Invariant: each poll and each settlement that the stream accepts is either answered or handed back.
+Invariant: each poll and each settlement that the stream accepts is either answered, or returned to
+the caller to be sent again.
+
 Invariant: a stream is no longer read once the next one names it as its predecessor.
 """
 
@@ -69,17 +72,27 @@ class ConsumeStream:
         """Whether the coordinator has confirmed the stream, and it has not broken since."""
         self._coordinator_address = ""
         self._request = pb.ConsumeRequest()
-        """The next request, which holds the credit of a poll that has not been sent yet."""
+        """The next request to send on the stream.
+
+        Its `credit` is the number of messages that a poll has asked for and that is not yet requested from
+        the coordinator.
+        """
         self._unsent_settlements: deque[PendingSettlement] = deque()
         self.unconfirmed: deque[PendingSettlement] = deque()
-        """The settlements that were accepted and are not answered yet, whether sent or not."""
+        """The acknowledgements, nacks and other settlements that the coordinator has not answered yet.
+
+        They include those that have not been sent yet.
+        """
         self._pending_poll: _PendingPoll | None = None
         self._uncommitted_receipts: list[bytes] = []
         self._writer_wakeup: asyncio.Future[None] | None = None
         self._silent_for_s = 0
         self._is_idle = False
         self._results_wait_ms: int | None = None
-        """The shortest `results_wait_ms` of the settlements that wait to be sent, or None."""
+        """How long the coordinator may delay the results of the unsent settlements, such as acks.
+
+        It is the shortest `results_wait_ms` among them, or None if there is nothing to send.
+        """
 
     def open_in_background(self) -> None:
         """Start to connect to the queue's coordinator in the background, unless already started."""
@@ -103,7 +116,10 @@ class ConsumeStream:
             self._wake_writer()
 
     def settle(self, pending: PendingSettlement, results_wait_ms: int) -> None:
-        """Send a settlement on an open stream. The node may delay its result by `results_wait_ms`."""
+        """Send an acknowledgement, nack or other settlement of messages on the open stream.
+
+        The coordinator may delay its result by up to `results_wait_ms`.
+        """
         if self._results_wait_ms is None or results_wait_ms < self._results_wait_ms:
             self._results_wait_ms = results_wait_ms
         self._unsent_settlements.append(pending)
@@ -152,23 +168,27 @@ class ConsumeStream:
         self._is_idle = False
         await self._metadata.load_fallback_addresses(self._metadata.connections_to_try()[0])
         while backoff.failures < CONNECT_ATTEMPTS_MAX:
-            hint = self._coordinator_address
+            coordinator_address = self._coordinator_address
             self._coordinator_address = ""
             connections = self._metadata.connections
-            previous_id = self._start.previous_consumer_id
-            connection = connections.to(hint) if hint else self._metadata.connections_to_try()[0]
+            previous_consumer_id = self._start.previous_consumer_id
+            connection = (
+                connections.to(coordinator_address)
+                if coordinator_address
+                else self._metadata.connections_to_try()[0]
+            )
             error = await self._run_stream(connection)
             if self._is_idle:
                 return
             if error is None or isinstance(error, ConnectionLost):
                 self._metadata.avoid_silent_node(connection.address)
-            if self._start.previous_consumer_id != previous_id:
+            if self._start.previous_consumer_id != previous_consumer_id:
                 backoff.reset()
             if error is not None and not error.retriable:
                 await asyncio.sleep(PAUSE_AFTER_REFUSAL_S)
                 return
             self._coordinator_address = error.metadata.get("leader_address", "") if error else ""
-            if hint or not self._coordinator_address:
+            if coordinator_address or not self._coordinator_address:
                 await asyncio.sleep(backoff.next_delay_ms() / 1_000)
 
     async def _run_stream(self, connection: NodeConnection) -> ClientError | None:
@@ -182,12 +202,12 @@ class ConsumeStream:
             stream = self._stream = await connection.stream(CONSUME_METHOD)
             self._silent_for_s = 0
             self._start.held_receipts[:] = self._uncommitted_receipts
-            work = (
+            stream_coroutines = (
                 self._read_responses(stream, connection),
                 self._write_requests(stream),
                 self._wait_until_silent_or_idle(),
             )
-            tasks += map(loop.create_task, work)
+            tasks += map(loop.create_task, stream_coroutines)
             await asyncio.wait([tasks[0], tasks[2]], return_when=asyncio.FIRST_COMPLETED)
             if tasks[0].done():
                 return tasks[0].result()
@@ -249,11 +269,11 @@ class ConsumeStream:
         results = response.results[:]
         matched_result_count = 0
         while matched_result_count < len(results):
-            settlement, outcome = self.unconfirmed.popleft()
+            settlement, result_future = self.unconfirmed.popleft()
             first_result_index = matched_result_count
             matched_result_count = matched_result_count + len(settlement.receipts)
-            if not outcome.done():
-                outcome.set_result(results[first_result_index:matched_result_count])
+            if not result_future.done():
+                result_future.set_result(results[first_result_index:matched_result_count])
         for message_run in response.messages if response.uncommitted else ():
             self._uncommitted_receipts += message_run.receipts
         del self._uncommitted_receipts[: len(self._uncommitted_receipts) - response.uncommitted]
@@ -290,7 +310,7 @@ class ConsumeStream:
                 request = self._next_request()
 
     def _next_request(self) -> pb.ConsumeRequest:
-        """Build the next request from the unsent poll and the unsent settlements.
+        """Build the stream's next request from the unsent poll and the unsent acks, nacks and the like.
 
         Consecutive acknowledgements are merged, because the coordinator handles them at once.
         """
@@ -299,7 +319,7 @@ class ConsumeStream:
         if self._results_wait_ms is not None:
             request.results_wait_ms = self._results_wait_ms
         free_receipt_count = SETTLE_RECEIPTS_MAX
-        acknowledgements = None
+        merged_ack_receipts = None
         while (
             self._unsent_settlements
             and (
@@ -309,12 +329,12 @@ class ConsumeStream:
             >= 0
         ):
             settlement, _ = self._unsent_settlements.popleft()
-            if settlement.disposition == pb.DISPOSITION_ACK and acknowledgements is not None:
-                acknowledgements.extend(settlement.receipts)
+            if settlement.disposition == pb.DISPOSITION_ACK and merged_ack_receipts is not None:
+                merged_ack_receipts.extend(settlement.receipts)
             else:
                 request.settlements.append(settlement)
                 is_ack = settlement.disposition == pb.DISPOSITION_ACK
-                acknowledgements = request.settlements[-1].receipts if is_ack else None
+                merged_ack_receipts = request.settlements[-1].receipts if is_ack else None
         if not self._unsent_settlements:
             self._results_wait_ms = None
         return request

@@ -51,7 +51,10 @@ class DeadLetter:
 
 
 def dead_letter_from_record(record: ConsumerRecord, queue: str) -> DeadLetter | None:
-    """Convert a record to a dead letter, or return None if it is not one of this queue."""
+    """Convert a record of a dead-letter topic to a `DeadLetter`.
+
+    Return None unless its headers show that it is a dead letter of the queue named `queue`.
+    """
     if (origin := parse_dead_letter_origin(record.headers, queue)) is None:
         return None
     return DeadLetter(
@@ -156,7 +159,7 @@ class DeadLetterFilter:
         )
 
 
-def _parse_dead_letter_id(id_: str) -> tuple[int, int]:
-    if not (match := re.fullmatch("(0|[1-9][0-9]{0,8})/(0|[1-9][0-9]{0,17})", id_)):
-        raise ValueError(f"{id_!r} is not the id of a dead letter, such as 0/17")
+def _parse_dead_letter_id(dead_letter_id: str) -> tuple[int, int]:
+    if not (match := re.fullmatch("(0|[1-9][0-9]{0,8})/(0|[1-9][0-9]{0,17})", dead_letter_id)):
+        raise ValueError(f"{dead_letter_id!r} is not the id of a dead letter, such as 0/17")
     return int(match[1]), int(match[2])

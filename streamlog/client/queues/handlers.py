@@ -45,15 +45,19 @@ if TYPE_CHECKING:
 CONCURRENCY_MAX: Final = 10_000
 RETRY_S: Final = 1.0
 CANCEL_TIMEOUT_S: Final = 3.0
-"""How long a cancelled run waits for the cluster to confirm its last settlements."""
+"""How long a cancelled `Queue.run` waits for the cluster to confirm its last acks and nacks."""
 POLL_END_WAIT_S: Final = 0.1
-"""How long to wait for a cancelled poll to end at the node, which sends no confirmation."""
+"""How long to wait after cancelling a request for messages, before returning a message.
+
+The node does not confirm the cancellation, and until it takes effect the request could lease the
+returned message again.
+"""
 TIME_LIMIT_MS_MAX: Final = 30 * 86_400_000
 
 FinalErrors = type[Exception] | tuple[type[Exception], ...]
 RunAlone = Callable[[Message[Any]], bool]
 
-CURRENT_RUN: Final[ContextVar[QueueHandlerRun | None]] = ContextVar(
+CURRENT_HANDLER_RUN: Final[ContextVar[QueueHandlerRun | None]] = ContextVar(
     "streamlog.client.run", default=None
 )
 """The `QueueHandlerRun` whose handler is running the current code, or None. Handler threads inherit it."""
@@ -61,7 +65,7 @@ CURRENT_RUN: Final[ContextVar[QueueHandlerRun | None]] = ContextVar(
 _BACKGROUND_CLOSE_TASKS: Final[set[asyncio.Task[None]]] = set()
 
 
-class _Queue(SettlingQueue[Awaitable[bool]], Protocol):
+class _ReceivingQueue(SettlingQueue[Awaitable[bool]], Protocol):
     """The methods of `Queue` that a `QueueHandlerRun` uses to receive and settle messages."""
 
     async def receive(self, count: int, *, timeout_ms: float | None) -> list[Message[Any]]: ...
@@ -95,8 +99,8 @@ class RunOptions:
         concurrency = checked_int("concurrency", concurrency, 1, CONCURRENCY_MAX)
         extend_ms = as_ms(extend_ms)
         check_range("extend_ms", extend_ms, 0, inf)
-        limit_ms = duration_ms("time_limit", time_limit, TIME_LIMIT_MS_MAX)
-        if limit_ms == 0:
+        time_limit_ms = duration_ms("time_limit", time_limit, TIME_LIMIT_MS_MAX)
+        if time_limit_ms == 0:
             raise ValueError(f"time_limit is {time_limit!r}; give seconds above 0, or None")
         final_error_classes: tuple[Any, ...] = (
             tuple(final) if isinstance(final, tuple | list | set) else (final,)
@@ -106,11 +110,11 @@ class RunOptions:
             for error_class in final_error_classes
         ):
             raise TypeError(f"final is {final!r}; give a subclass of Exception, or a tuple of them")
-        extend_s = max(extend_ms, limit_ms or 0) / 1_000
+        extend_s = max(extend_ms, time_limit_ms or 0) / 1_000
         return cls(
             concurrency,
             extend_s,
-            limit_ms and limit_ms / 1_000,
+            time_limit_ms and time_limit_ms / 1_000,
             (FinalError, *final_error_classes),
             run_alone,
         )
@@ -134,7 +138,7 @@ class QueueHandlerRun:
 
     def __init__(
         self,
-        queue: _Queue,
+        queue: _ReceivingQueue,
         handler: Callable[[Message[Any]], Awaitable[object]],
         acknowledge: Callable[[Message[Any]], Awaitable[bool]],
         options: RunOptions,
@@ -147,7 +151,10 @@ class QueueHandlerRun:
         self._handler = handler
         self._options = options
         self._acknowledge = acknowledge
-        """The function that acknowledges a message. It may be slower than `ack`, as no handler waits."""
+        """The function that acknowledges a message after its handler has returned.
+
+        Its confirmation may take longer than that of `Queue.ack`, because no handler waits for it.
+        """
         self._handler_timeout_s = None if times_itself else options.time_limit_s
         self._tracing = tracing
         self._free_handler_slots = options.concurrency
@@ -161,7 +168,10 @@ class QueueHandlerRun:
         self._is_stopping = self._is_cancelled = False
         self._error: BaseException | None = None
         self._prefetched_released = asyncio.Event()
-        """An event that is set once the last poll has ended, and cannot lease a returned message."""
+        """An event that is set at shutdown, once polling has ended and prefetched messages are released.
+
+        A message that is returned to the queue after that cannot be leased by this worker again.
+        """
         self.ended = asyncio.Event()
 
     async def run(self, give_back: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -239,8 +249,8 @@ class QueueHandlerRun:
                 self._changed.clear()
                 await self._changed.wait()
             try:
-                count = min(self._free_handler_slots, RECEIVE_MESSAGES_MAX)
-                messages = await self._queue.receive(count, timeout_ms=timeout_ms)
+                max_messages = min(self._free_handler_slots, RECEIVE_MESSAGES_MAX)
+                messages = await self._queue.receive(max_messages, timeout_ms=timeout_ms)
                 timeout_ms = None
             except ClientError as error:
                 if not error.retriable or timeout_ms is not None:
@@ -292,12 +302,12 @@ class QueueHandlerRun:
         if self._is_stopping:
             await self._await_settlement(message, self._queue.release(message))
             return
-        CURRENT_RUN.set(self)
+        CURRENT_HANDLER_RUN.set(self)
         task = asyncio.current_task()
         assert task is not None
         lease_tasks: list[asyncio.Task[None]] = []
         # Most handlers finish before the first lease renewal, and need no second task.
-        timer = self._loop.call_at(
+        lease_extension_timer = self._loop.call_at(
             message.leased_at_s + message.lease_ms / 3_000,
             lambda: lease_tasks.append(self._start_task(self._keep_extending_lease(message))),
         )
@@ -309,7 +319,7 @@ class QueueHandlerRun:
                 error = await self._tracing.run_handler_in_span(self._call_handler, message)
         finally:
             del self._handler_tasks[task]
-            timer.cancel()
+            lease_extension_timer.cancel()
             for lease_task in lease_tasks:
                 lease_task.cancel()
             self._free_handler_slots += 1
@@ -333,11 +343,11 @@ class QueueHandlerRun:
         except GeneratorExit:
             raise
         except BaseException as raised_error:
-            is_late = isinstance(raised_error, TimeoutError) and timeout.expired()
-            if is_late or isinstance(raised_error, TimeLimitExceeded):
+            has_timed_out = isinstance(raised_error, TimeoutError) and timeout.expired()
+            if has_timed_out or isinstance(raised_error, TimeLimitExceeded):
                 log_callback_failure(self._handler, **message_log_fields(message))
-                limit_s = self._options.time_limit_s
-                return TimeLimitExceeded(f"the handler ran for longer than {limit_s} s")
+                time_limit_s = self._options.time_limit_s
+                return TimeLimitExceeded(f"the handler ran for longer than {time_limit_s} s")
             if (error := as_application_error(raised_error)) is not None:
                 log_callback_failure(self._handler, **message_log_fields(message))
                 return error
@@ -373,7 +383,10 @@ class QueueHandlerRun:
                 await self._await_settlement(message, queue.nack(message, delay=0, error=error))
 
     async def _await_settlement(self, message: Message[Any], settle_call: Awaitable[bool]) -> bool:
-        """Await a settlement, log its failure, and return whether the call succeeded."""
+        """Await an ack, nack, reject or release of `message`, and return whether it raised no error.
+
+        A ClientError is logged instead of raised.
+        """
         try:
             await settle_call
         except ClientError as failure:
@@ -384,19 +397,22 @@ class QueueHandlerRun:
         return True
 
     async def _keep_extending_lease(self, message: Message[Any]) -> None:
-        """Extend the lease every third of its length, and log when it is lost."""
-        until_s = message.leased_at_s + self._options.extend_s
+        """Extend a message's lease after every third of its length, while its handler runs.
+
+        Extensions stop after the worker's `extend_ms`. The loss of the lease is logged.
+        """
+        extend_until_s = message.leased_at_s + self._options.extend_s
         period_s = message.lease_ms / 3_000
         while not message.is_settled:
             loss_reason = "the handler ran for longer than extend_ms"
-            if self._loop.time() < until_s:
+            if self._loop.time() < extend_until_s:
                 try:
                     if not await self._queue.extend(message):
                         return
                 except ClientError as error:
                     loss_reason = f"it could not be extended: {error}"
-            ends_at_s = message.leased_at_s + message.lease_ms / 1_000
-            if self._loop.time() >= ends_at_s and not message.is_settled:
+            lease_ends_at_s = message.leased_at_s + message.lease_ms / 1_000
+            if self._loop.time() >= lease_ends_at_s and not message.is_settled:
                 log_lost_lease(message, loss_reason)
             await asyncio.sleep(period_s)
 

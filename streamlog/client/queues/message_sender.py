@@ -27,8 +27,8 @@ from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
 DEFINITION_CACHE_S: Final = 10.0
-"""How long a queue's definition is used before it is read again."""
-DEFINITIONS_MAX: Final = 1_000
+"""How long a queue's cached definition (its topics and settings) is used before it is refetched."""
+CACHED_QUEUE_DEFINITIONS_MAX: Final = 1_000
 
 
 class QueueMessageSender:
@@ -39,7 +39,10 @@ class QueueMessageSender:
         self._metadata: ClusterMetadata | None = None
         self._producer: Producer | None = None
         self._cached_definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
-        """When each queue's definition was read, and the definition, or None if it was denied."""
+        """The cache of queue definitions: for each queue name, the time of the fetch and the definition.
+
+        The definition is None if the user may not describe the queue.
+        """
         self._definition_fetches: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
         """The running calls that read a queue's definition. Concurrent sends share one call."""
         self._is_closed = False
@@ -86,10 +89,10 @@ class QueueMessageSender:
                 topic, record_metadata.partition, record_metadata.offset
             )
         # Its offset is not known before it is due, so it carries its id.
-        id_ = metadata.environment.random_bytes(16).hex()
-        message_headers.append((ID_HEADER, id_.encode()))
-        await schedule_message(metadata, topic, value, key, message_headers, delay, at, id_)
-        return id_
+        message_id = metadata.environment.random_bytes(16).hex()
+        message_headers.append((ID_HEADER, message_id.encode()))
+        await schedule_message(metadata, topic, value, key, message_headers, delay, at, message_id)
+        return message_id
 
     async def close(self) -> None:
         """Close the producer and the connections. A pending `send` raises its own error if it fails."""
@@ -136,22 +139,22 @@ class QueueMessageSender:
 
     async def _fetch_definition(self, queue: str) -> pb.QueueDefinition | ClientError:
         """Read a queue's definition, and remember it."""
-        if len(self._cached_definitions) >= DEFINITIONS_MAX:
+        if len(self._cached_definitions) >= CACHED_QUEUE_DEFINITIONS_MAX:
             self._cached_definitions.clear()
-        now_s = asyncio.get_running_loop().time
+        read_clock_s = asyncio.get_running_loop().time
         request = pb.DescribeQueueRequest(queue=queue)
         try:
-            answer = await call_queue_service(
+            response = await call_queue_service(
                 self._cluster_metadata(), request, pb.DescribeQueueResponse
             )
         except ClientError as error:
             if isinstance(error, PermissionDenied):
-                self._cached_definitions[queue] = now_s(), None
+                self._cached_definitions[queue] = read_clock_s(), None
             return error
         finally:
             del self._definition_fetches[queue]
-        self._cached_definitions[queue] = now_s(), answer.queue.definition
-        return answer.queue.definition
+        self._cached_definitions[queue] = read_clock_s(), response.queue.definition
+        return response.queue.definition
 
 
 def headers_without(headers: Headers | None, without: set[str]) -> list[tuple[str, bytes | None]]:

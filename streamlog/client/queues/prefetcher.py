@@ -31,12 +31,18 @@ POLL_MS: Final = 5_000
 YIELD_AFTER_S: Final = 0.01
 """If the event loop has not run for this long, taking a prefetched message first yields to it."""
 LOOP_TURNS_TO_SEND: Final = 4
-"""How many iterations of the event loop it takes until a settlement has been sent."""
-UNCLAIMED_KEEP_S: Final = 0.5
-"""How long messages are kept if they arrive after their caller has stopped waiting."""
+"""How many iterations of the event loop it takes for a queued ack or nack to be sent."""
+UNCLAIMED_MESSAGE_HOLD_S: Final = 0.5
+"""How long received messages stay buffered if their caller has already stopped waiting.
+
+After that, they are released back to the queue.
+"""
 WARN_AFTER_S: Final = 3.0
 POLL_ANSWER_WAIT_S: Final = 0.5
-"""A shutdown waits for a poll that is younger than this, because its answer may be in transit."""
+"""How long a shutdown waits at most for a running request for messages, from its start if unary.
+
+The response may already be in transit, with messages that must be released.
+"""
 
 
 class Prefetcher:
@@ -99,8 +105,8 @@ class Prefetcher:
         """Return a prefetched message without waiting, or None if the caller must await `take`."""
         if not self._prefetched:
             return None
-        until_s = min(self._last_yield_at_s + YIELD_AFTER_S, self._release_at_s)
-        return self._prefetched.popleft() if self._loop.time() < until_s else None
+        take_directly_until_s = min(self._last_yield_at_s + YIELD_AFTER_S, self._release_at_s)
+        return self._prefetched.popleft() if self._loop.time() < take_directly_until_s else None
 
     async def end_poll_and_release(self) -> list[SettlementFuture]:
         """End the poll, and start to release the messages that the application has not taken."""
@@ -146,19 +152,28 @@ class Prefetcher:
 
     def _start_poll(self, wait_ms: int) -> asyncio.Future[ClientError | None]:
         loop = self._loop
-        count = min(max(self.awaited_message_count, self._prefetch_count), RECEIVE_MESSAGES_MAX)
+        max_messages = min(
+            max(self.awaited_message_count, self._prefetch_count), RECEIVE_MESSAGES_MAX
+        )
         if wait_ms and self._polled_at_s is not None:  # A single poll is not worth a stream.
             self._stream.open_in_background()
-        sent_s = self._polled_at_s = loop.time()
+        sent_at_s = self._polled_at_s = loop.time()
         if not (wait_ms and self._stream.is_open):
-            return loop.create_task(self._receive(count, wait_ms, sent_s))
+            return loop.create_task(self._receive(max_messages, wait_ms, sent_at_s))
         poll_future: asyncio.Future[ClientError | None] = loop.create_future()
-        self._stream.poll(count, wait_ms, partial(self._on_stream_response, poll_future, sent_s))
+        self._stream.poll(
+            max_messages, wait_ms, partial(self._on_stream_response, poll_future, sent_at_s)
+        )
         return poll_future
 
-    async def _receive(self, count: int, wait_ms: int, sent_s: float) -> ClientError | None:
+    async def _receive(
+        self, max_messages: int, wait_ms: int, sent_at_s: float
+    ) -> ClientError | None:
         request = pb.ReceiveRequest(
-            queue=self._queue.name, max_messages=count, wait_ms=wait_ms, lease_ms=self._lease_ms
+            queue=self._queue.name,
+            max_messages=max_messages,
+            wait_ms=wait_ms,
+            lease_ms=self._lease_ms,
         )
         try:
             response = await call_queue_service(
@@ -170,14 +185,14 @@ class Prefetcher:
         except ClientError as error:
             return error
         self._outage_warning_at_s = None
-        lease = response.lease_ms, sent_s + response.waited_ms / 1_000, self._queue
+        lease_arguments = response.lease_ms, sent_at_s + response.waited_ms / 1_000, self._queue
         self._store_prefetched(
             [
                 Message(
                     *record_from_queue_message(message),
                     message.deliveries,
                     message.receipt,
-                    *lease,
+                    *lease_arguments,
                     is_last_delivery=message.last_delivery,
                     is_redelivered=message.redelivered or message.deliveries > 1,
                 )
@@ -197,7 +212,7 @@ class Prefetcher:
     def _on_stream_response(
         self,
         poll_future: asyncio.Future[ClientError | None],
-        sent_s: float,
+        sent_at_s: float,
         response: PollAnswer,
     ) -> None:
         if isinstance(response, ClientError):
@@ -205,7 +220,7 @@ class Prefetcher:
             return
         if response is not None:
             self._outage_warning_at_s = None
-            leased_at_s = sent_s + response.waited_ms / 1_000
+            leased_at_s = sent_at_s + response.waited_ms / 1_000
             self._store_prefetched(
                 [
                     message
@@ -225,11 +240,11 @@ class Prefetcher:
         self._release_prefetched()
         if messages:
             self._prefetched.extend(messages)
-            ends_at_s = messages[0].leased_at_s + messages[0].lease_ms / 1_000
+            lease_ends_at_s = messages[0].leased_at_s + messages[0].lease_ms / 1_000
             now_s = self._last_yield_at_s = self._loop.time()
-            self._release_at_s = (now_s + ends_at_s) / 2
+            self._release_at_s = (now_s + lease_ends_at_s) / 2
             if not self.awaited_message_count:
-                self._release_at_s = min(self._release_at_s, now_s + UNCLAIMED_KEEP_S)
+                self._release_at_s = min(self._release_at_s, now_s + UNCLAIMED_MESSAGE_HOLD_S)
             if self._release_timer is None or self._release_timer.when() > self._release_at_s:
                 self._set_release_timer()
 
@@ -240,13 +255,13 @@ class Prefetcher:
             self._release_at_s, self._on_release_timer, self._release_at_s
         )
 
-    def _on_release_timer(self, set_for_s: float) -> None:
+    def _on_release_timer(self, scheduled_at_s: float) -> None:
         """Return the prefetched messages to the queue if they have waited too long.
 
         If newer messages have replaced those that the timer was set for, restart the timer instead.
         """
         self._release_timer = None
-        if self._release_at_s <= set_for_s:
+        if self._release_at_s <= scheduled_at_s:
             self._release_prefetched()
         elif self._prefetched:
             self._set_release_timer()
@@ -263,20 +278,25 @@ class Prefetcher:
         return bool(self._prefetched)
 
     def _release_prefetched(self) -> list[SettlementFuture]:
-        outcomes = self._release(self._prefetched) if self._prefetched else []
+        release_futures = self._release(self._prefetched) if self._prefetched else []
         self._prefetched.clear()
-        return outcomes
+        return release_futures
 
 
 def _messages_from_proto(
-    run: pb.DeliveredMessages, lease_ms: int, leased_at_s: float, queue: SettlingQueue[Any]
+    message_run: pb.DeliveredMessages, lease_ms: int, leased_at_s: float, queue: SettlingQueue[Any]
 ) -> list[Message[Any]]:
-    topic = run.topic
-    partition = run.partition
-    deliveries = run.deliveries
-    is_last = run.last_delivery
-    is_redelivered = run.redelivered
-    parts = zip(itertools.count(run.offset), run.timestamps_ms[:], run.records[:], run.receipts[:])
+    topic = message_run.topic
+    partition = message_run.partition
+    deliveries = message_run.deliveries
+    is_last_delivery = message_run.last_delivery
+    is_redelivered = message_run.redelivered
+    fields_per_message = zip(
+        itertools.count(message_run.offset),
+        message_run.timestamps_ms[:],
+        message_run.records[:],
+        message_run.receipts[:],
+    )
     return [
         Message(
             topic,
@@ -292,9 +312,9 @@ def _messages_from_proto(
             leased_at_s,
             queue,
             False,
-            is_last,
+            is_last_delivery,
             True,
             is_redelivered,
         )
-        for offset, timestamp_ms, record, receipt in parts
+        for offset, timestamp_ms, record, receipt in fields_per_message
     ]

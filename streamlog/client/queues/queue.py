@@ -31,7 +31,7 @@ from streamlog.client.errors import WrongUse, closed_error
 from streamlog.client.loop_guard import LoopGuard
 from streamlog.client.produce.record_encoder import Headers
 from streamlog.client.queues.handlers import (
-    CURRENT_RUN,
+    CURRENT_HANDLER_RUN,
     FinalErrors,
     QueueHandlerRun,
     RunAlone,
@@ -360,17 +360,17 @@ class Queue:
         acknowledge = partial(
             self._settle, how=pb.DISPOSITION_ACK, results_wait_ms=HANDLED_RESULTS_WAIT_MS
         )
-        handlers = QueueHandlerRun(
+        handler_run = QueueHandlerRun(
             self, handler, acknowledge, options, times_itself=times_itself, tracing=self._tracing
         )
-        self._current_run = handlers
+        self._current_run = handler_run
         if self._was_stopped_before_run:
-            handlers.stop()
+            handler_run.stop()
         self._has_run = True
         self._was_stopped_before_run = False
         try:
-            async with stop_on_signals(handlers.stop):
-                await handlers.run(self._release_prefetched)
+            async with stop_on_signals(handler_run.stop):
+                await handler_run.run(self._release_prefetched)
         finally:
             self._current_run = None
 
@@ -479,7 +479,7 @@ class Queue:
         self,
         one_or_many: Messages,
         how: pb.Disposition,
-        for_ms: int | None = None,
+        delay_or_lease_ms: int | None = None,
         error: object = "",
         *,
         results_wait_ms: int = 0,
@@ -487,7 +487,7 @@ class Queue:
         self._check_open()
         messages = self._checked_messages(one_or_many)
         return await self._settlements.settle(
-            messages, how, for_ms, error, results_wait_ms=results_wait_ms
+            messages, how, delay_or_lease_ms, error, results_wait_ms=results_wait_ms
         )
 
     def _checked_messages(self, one_or_many: Messages) -> list[AsyncMessage]:
@@ -504,9 +504,9 @@ class Queue:
     async def _release_prefetched(self) -> None:
         """Release the prefetched messages when `run` ends, unless a `receive` call waits for them."""
         if not self._prefetcher.awaited_message_count and (
-            outcomes := await self._prefetcher.end_poll_and_release()
+            release_futures := await self._prefetcher.end_poll_and_release()
         ):
-            await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S)
+            await asyncio.wait(release_futures, timeout=CLOSE_TIMEOUT_S)
 
     def _check_open(self) -> None:
         self._loop_guard.check()
@@ -516,8 +516,8 @@ class Queue:
 
 def is_called_by_handler(queues: Iterable[Queue]) -> bool:
     """Return whether the current code runs inside a message handler of one of these queues."""
-    run = CURRENT_RUN.get()
-    return run is not None and any(queue._current_run is run for queue in queues)  # noqa: SLF001 - of this module
+    handler_run = CURRENT_HANDLER_RUN.get()
+    return handler_run is not None and any(queue._current_run is handler_run for queue in queues)  # noqa: SLF001 - of this module
 
 
 async def stop_queue_workers(queues: Iterable[Queue], timeout_ms: float | None = None) -> None:
@@ -525,16 +525,17 @@ async def stop_queue_workers(queues: Iterable[Queue], timeout_ms: float | None =
 
     Handlers that still run after the timeout, or when this wait is cancelled, are cancelled.
     """
-    runs = [run for queue in queues if (run := queue._current_run) is not None]  # noqa: SLF001 - of this module
-    for run in runs:
-        run.stop()
+    current_runs = (queue._current_run for queue in queues)  # noqa: SLF001 - of this module
+    handler_runs = [handler_run for handler_run in current_runs if handler_run is not None]
+    for handler_run in handler_runs:
+        handler_run.stop()
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
-                for run in runs:
-                    await run.ended.wait()
+                for handler_run in handler_runs:
+                    await handler_run.ended.wait()
     finally:
-        for run in runs:
-            run.cancel()
-        for run in runs:
-            await run.ended.wait()
+        for handler_run in handler_runs:
+            handler_run.cancel()
+        for handler_run in handler_runs:
+            await handler_run.ended.wait()

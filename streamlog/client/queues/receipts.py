@@ -1,4 +1,8 @@
-"""Settles messages by receipt, for gateways in which another process may have received them."""
+"""Receives, acknowledges and returns queue messages without keeping any state, for gateways.
+
+A message is identified by its receipt, the opaque token of one delivery, because another gateway
+process may have received it.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +22,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
 SettleOutcome = Literal["ok", "lease_ended", "gone"]
-_OUTCOMES: dict[int, SettleOutcome] = {
+_OUTCOME_BY_SETTLE_RESULT: dict[int, SettleOutcome] = {
     pb.SETTLE_RESULT_OK: "ok",
     pb.SETTLE_RESULT_LEASE_ENDED: "lease_ended",
     pb.SETTLE_RESULT_GONE: "gone",
@@ -86,8 +90,10 @@ class ReceiptClient:
     async def extend(self, queue: str, leases: Sequence[tuple[bytes, int]]) -> list[SettleOutcome]:
         """Renew leases. Each is given as a receipt and its new length in milliseconds from now."""
         settlements = [
-            pb.Settlement(receipts=[receipt], disposition=pb.DISPOSITION_EXTEND, duration_ms=for_ms)
-            for receipt, for_ms in leases
+            pb.Settlement(
+                receipts=[receipt], disposition=pb.DISPOSITION_EXTEND, duration_ms=lease_ms
+            )
+            for receipt, lease_ms in leases
         ]
         return await self._settle(queue, settlements)
 
@@ -97,12 +103,12 @@ class ReceiptClient:
         This opens a Consume stream, whose first response reports on leases without changing them. A
         Settle call cannot do that.
         """
-        start = pb.ConsumeStart(queue=queue, lease_ms=LEASE_MS_MIN, held_receipts=receipts)
+        start_request = pb.ConsumeStart(queue=queue, lease_ms=LEASE_MS_MIN, held_receipts=receipts)
         connection = self._metadata.connections_to_try()[0]
         for _ in range(2):  # The first node may only name the coordinator.
             try:
                 async with asyncio.timeout(SILENCE_TIMEOUT_S):
-                    results = await _query_leases(connection, start)
+                    results = await _query_leases(connection, start_request)
             except TimeoutError:
                 break
             except ClientError as error:
@@ -125,13 +131,15 @@ class ReceiptClient:
             return []
         request = pb.SettleRequest(queue=queue, settlements=settlements)
         response = await call_queue_service(self._metadata, request, pb.SettleResponse)
-        return [_OUTCOMES[result] for result in response.results]
+        return [_OUTCOME_BY_SETTLE_RESULT[result] for result in response.results]
 
 
-async def _query_leases(connection: NodeConnection, start: pb.ConsumeStart) -> Sequence[int]:
+async def _query_leases(
+    connection: NodeConnection, start_request: pb.ConsumeStart
+) -> Sequence[int]:
     stream = await connection.stream(CONSUME_METHOD)
     try:
-        await stream.send(pb.ConsumeRequest(start=start).SerializeToString())
+        await stream.send(pb.ConsumeRequest(start=start_request).SerializeToString())
         return pb.ConsumeResponse.FromString(await stream.receive() or b"").results
     except TransportError as failure:
         raise error_from_transport(failure, connection.address) from None

@@ -1,6 +1,7 @@
-"""The methods of `Admin` that list, redrive and purge a queue's dead letters.
+"""The methods of `Admin` that list a queue's dead letters, redeliver (redrive) them or purge them.
 
-The client finds dead letters by scanning their topic, and the queue's coordinator resolves them.
+The client finds dead letters by scanning their topic. The queue's coordinator then redrives or
+purges them, and records that it has.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 
 ALL: Final = DeadLetterFilter()
 CALLS_PER_SECOND: Final = 10
-"""The number of calls per second over which a rate-limited redrive is spread."""
+"""How many requests per second a rate-limited `redrive_dead_letters` divides its dead letters into."""
 
 
 class _FoundDeadLetter(NamedTuple):
@@ -113,8 +114,10 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         """
         check_range("per_second", per_second, 0.001, inf, none=True)
         check_text(name=name)
-        is_guarded = not (validate_only or allow_duplicates)
-        if is_guarded and (sqs_dead_letter_queue := await find_sqs_dead_letter_queue(self, name)):
+        should_check_sqs_policy = not (validate_only or allow_duplicates)
+        if should_check_sqs_policy and (
+            sqs_dead_letter_queue := await find_sqs_dead_letter_queue(self, name)
+        ):
             error_message = f"{sqs_dead_letter_queue.redrive_warning} To redrive anyway, pass allow_duplicates=True."
             raise local_error(Reason.INVALID_REQUEST, error_message)
         return await self._redrive_or_purge(
@@ -174,7 +177,7 @@ class DeadLetterAdminMethods(QueueAdminMethods):
             TopicPartition(resolved_letters.topic, partition)
             for partition in range(len(bounds_by_partition))
         ]
-        count = 0
+        found_count = 0
         async with self._make_consumer() as consumer:
             from streamlog.client.scan import (  # It imports the consumer.
                 OffsetRange,
@@ -186,9 +189,9 @@ class DeadLetterAdminMethods(QueueAdminMethods):
             for topic_partition, resolved_bounds in zip(
                 partitions, bounds_by_partition, strict=True
             ):
-                span = letter_filter.span(topic_partition.partition)
-                start = max(
-                    span.start,
+                filter_offset_range = letter_filter.span(topic_partition.partition)
+                next_offset = max(
+                    filter_offset_range.start,
                     start_offsets[topic_partition],
                     resolved_bounds[1] if resolved_bounds[:1] == [0] else 0,
                 )
@@ -196,7 +199,9 @@ class DeadLetterAdminMethods(QueueAdminMethods):
                     consumer,
                     [
                         OffsetRange(
-                            topic_partition, start, min(span.stop, end_offsets[topic_partition])
+                            topic_partition,
+                            next_offset,
+                            min(filter_offset_range.stop, end_offsets[topic_partition]),
                         )
                     ],
                 )
@@ -210,16 +215,16 @@ class DeadLetterAdminMethods(QueueAdminMethods):
                         for record in unresolved_records:
                             if (letter := dead_letter_from_record(record, name)) is None:
                                 continue
-                            other_offset_count = record.offset - start
-                            start = record.offset + 1
+                            skipped_offset_count = record.offset - next_offset
+                            next_offset = record.offset + 1
                             if letter_filter.passes(letter):
                                 letter_position = pb.DeadLetterPlace(
-                                    offset=start - 1, others_before=other_offset_count
+                                    offset=next_offset - 1, others_before=skipped_offset_count
                                 )
                                 yield _FoundDeadLetter(
                                     letter, topic_partition.partition, letter_position
                                 )
-                                if (count := count + 1) == limit:
+                                if (found_count := found_count + 1) == limit:
                                     return
 
     async def _redrive_or_purge(
@@ -235,11 +240,11 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         resolved_letters = await self._fetch_redriven_or_purged_offsets(name, letter_filter, limit)
         loop = asyncio.get_running_loop()
         pending_positions = list[pb.DeadLetterPlace]()
-        count = partition = 0
+        letter_count = partition = 0
         next_request_at_s = loop.time()
 
         async def send() -> None:
-            nonlocal count, next_request_at_s
+            nonlocal letter_count, next_request_at_s
             while pending_positions:
                 await asyncio.sleep(next_request_at_s - loop.time())
                 request = pb.ResolveDeadLettersRequest(
@@ -250,12 +255,12 @@ class DeadLetterAdminMethods(QueueAdminMethods):
                     letters=pending_positions,
                     redrive=redrive,
                 )
-                sent_s = loop.time()
+                sent_at_s = loop.time()
                 response = await call_queue_service(
                     self._metadata, request, pb.ResolveDeadLettersResponse
                 )
-                count = count + response.resolved
-                next_request_at_s = sent_s + response.taken / per_second
+                letter_count = letter_count + response.resolved
+                next_request_at_s = sent_at_s + response.taken / per_second
                 del pending_positions[: response.taken]
 
         async with aclosing(
@@ -263,14 +268,14 @@ class DeadLetterAdminMethods(QueueAdminMethods):
         ) as found_letters:
             async for found_letter in found_letters:
                 if only_count:
-                    count += 1
+                    letter_count += 1
                     continue
-                is_full = len(pending_positions) >= min(
+                is_request_full = len(pending_positions) >= min(
                     per_second / CALLS_PER_SECOND, RESOLVE_DEAD_LETTERS_MAX
                 )
-                if is_full or found_letter.partition != partition:
+                if is_request_full or found_letter.partition != partition:
                     await send()
                 partition = found_letter.partition
                 pending_positions.append(found_letter.place)
         await send()
-        return count
+        return letter_count

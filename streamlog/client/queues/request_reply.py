@@ -50,9 +50,10 @@ ERROR_HEADER: Final = "streamlog.error"
 REPLIES_MAX: Final = 1_000
 TOPIC_CONFIG: Final = {"retention.ms": "1d", "segment.ms": "1h"}
 QUEUE_SETTINGS: Final = {"dead.letter.topic": "", "lease.ms": "3s"}
-"""The settings of a server's queue.
+"""The settings of the queue from which the servers of `Client.serve` take their requests.
 
-The lease is short, so that another server gets a dead server's request while its sender waits.
+The lease is short, so that if a server dies, another one gets its request while the requester is
+still waiting.
 """
 
 
@@ -71,7 +72,10 @@ class _PendingRequest:
     def __init__(self, count: int) -> None:
         self.count = count
         self.replies: dict[bytes, ConsumerRecord] = {}
-        """The first reply of each queue. A request may be served twice."""
+        """The replies so far, by the name of the queue whose server sent each.
+
+        Only the first reply of each queue is kept, because a request may be served twice.
+        """
         self.complete: asyncio.Future[None] = asyncio.get_running_loop().create_future()
 
 
@@ -101,31 +105,31 @@ class RequestReplyClient:
 
         Raises ClientError, or TimeoutError if the request itself was not acknowledged in time.
         """
-        for name, part in (("value", value), ("key", key)):
-            if part is not None and not isinstance(part, BYTES_LIKE):
-                raise TypeError(f"the {name} is of type {type(part).__name__}; give bytes")
+        for name, key_or_value in (("value", value), ("key", key)):
+            if key_or_value is not None and not isinstance(key_or_value, BYTES_LIKE):
+                raise TypeError(f"the {name} is of type {type(key_or_value).__name__}; give bytes")
         # A server may pass on the headers of the request that it handles, with that one's id.
-        own_headers = headers_without(headers, without={CORRELATION_ID_HEADER})
+        application_headers = headers_without(headers, without={CORRELATION_ID_HEADER})
         pending_request = _PendingRequest(checked_int("replies", count, 1, REPLIES_MAX))
         if not (timeout_ms := duration_ms("timeout", timeout)):
             raise ValueError(f"timeout is {timeout!r}; give seconds above 0, or a timedelta")
         self._producer = self._producer or self._client.producer(linger_ms=0)
-        reader, is_reading = self._ensure_reply_reader(topic_name(topic))
-        id_ = self._environment.random_bytes(16).hex().encode()
+        reader_task, reader_ready_future = self._ensure_reply_reader(topic_name(topic))
+        correlation_id = self._environment.random_bytes(16).hex().encode()
         expires_at_ms = self._environment.clock.wall_ms() + timeout_ms
-        self._pending_requests[id_] = pending_request
+        self._pending_requests[correlation_id] = pending_request
         record_metadata = None
         try:
             async with asyncio.timeout(timeout_ms / 1_000):
-                await _wait_unless_reader_ends(reader, is_reading)
+                await _wait_unless_reader_ends(reader_task, reader_ready_future)
                 record_metadata = await self._producer.send(
                     topic,
                     value,
                     key=key,
-                    headers=[*own_headers, (CORRELATION_ID_HEADER, id_)],
+                    headers=[*application_headers, (CORRELATION_ID_HEADER, correlation_id)],
                     expires_at_ms=expires_at_ms,
                 )
-                await _wait_unless_reader_ends(reader, pending_request.complete)
+                await _wait_unless_reader_ends(reader_task, pending_request.complete)
         except TimeoutError:
             if record_metadata is None:
                 error_message = (
@@ -133,7 +137,7 @@ class RequestReplyClient:
                 )
                 raise TimeoutError(error_message) from None
         finally:
-            del self._pending_requests[id_]
+            del self._pending_requests[correlation_id]
         return list(pending_request.replies.values())
 
     async def one(
@@ -158,28 +162,30 @@ class RequestReplyClient:
 
     async def close(self) -> None:
         """Stop reading replies. Waiting requests raise ClientClosed."""
-        for reader, _ in list(self._reply_readers.values()):
-            reader.cancel()
-            await asyncio.wait([reader])
+        for reader_task, _ in list(self._reply_readers.values()):
+            reader_task.cancel()
+            await asyncio.wait([reader_task])
 
     def _ensure_reply_reader(
         self, topic: str
     ) -> tuple[asyncio.Task[ClientError], asyncio.Future[None]]:
         if topic not in self._reply_readers:
-            is_reading = asyncio.get_running_loop().create_future()
+            reader_ready_future = asyncio.get_running_loop().create_future()
             self._reply_readers[topic] = (
-                asyncio.ensure_future(self._read_replies(topic, is_reading)),
-                is_reading,
+                asyncio.ensure_future(self._read_replies(topic, reader_ready_future)),
+                reader_ready_future,
             )
         return self._reply_readers[topic]
 
-    async def _read_replies(self, topic: str, is_reading: asyncio.Future[None]) -> ClientError:
+    async def _read_replies(
+        self, topic: str, reader_ready_future: asyncio.Future[None]
+    ) -> ClientError:
         reply_partition = f"{topic}.replies", 0
         try:
             async with self._client.consumer() as consumer:
                 (end_offset,) = (await consumer.end_offsets([reply_partition])).values()
                 consumer.assign([reply_partition], start=end_offset)
-                is_reading.set_result(None)
+                reader_ready_future.set_result(None)
                 async for reply in consumer:
                     pending_request = self._pending_requests.get(
                         dict(reply.headers).get(CORRELATION_ID_HEADER)
@@ -199,11 +205,13 @@ class RequestReplyClient:
 
 
 async def _wait_unless_reader_ends(
-    reader: asyncio.Task[ClientError], awaited_future: asyncio.Future[Any]
+    reader_task: asyncio.Task[ClientError], awaited_future: asyncio.Future[Any]
 ) -> None:
-    await asyncio.wait([reader, awaited_future], return_when=asyncio.FIRST_COMPLETED)
+    await asyncio.wait([reader_task, awaited_future], return_when=asyncio.FIRST_COMPLETED)
     if not awaited_future.done():
-        raise closed_error("client") if reader.cancelled() else copy_error(reader.result())
+        raise (
+            closed_error("client") if reader_task.cancelled() else copy_error(reader_task.result())
+        )
 
 
 class Server:
@@ -236,17 +244,17 @@ class Server:
         await asyncio.sleep(0)  # Now closing the client stops it.
         return self
 
-    async def _serve(self, owner: asyncio.Task[Any] | None) -> None:
+    async def _serve(self, entering_task: asyncio.Task[Any] | None) -> None:
         try:
             await self._queue.run(self._handle_request, concurrency=self._concurrency)
         except (SystemExit, KeyboardInterrupt) as error:
             if (on_exit := ON_EXIT.get()) is not None:
                 on_exit(error)  # A blocking client raises it in the thread that waits.
-            elif owner is None or owner.done():
+            elif entering_task is None or entering_task.done():
                 raise
             else:  # Raising it in this task would end the event loop before the owner cleans up.
                 self._pending_exit_error = error
-                owner.cancel()
+                entering_task.cancel()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         """Stop the server after it has answered the running requests.

@@ -197,10 +197,10 @@ class ScheduledMessageMethods(ABC):
         """
         check_text(message_id=message_id)
         request = pb.CancelScheduledRequest(topic=topic_name(topic), id=message_id)
-        answer = await call_queue_service(
+        response = await call_queue_service(
             self._cluster_metadata(), request, pb.CancelScheduledResponse
         )
-        return answer.state == pb.SCHEDULE_STATE_CANCELLED
+        return response.state == pb.SCHEDULE_STATE_CANCELLED
 
     async def reschedule(
         self,
@@ -227,8 +227,10 @@ class ScheduledMessageMethods(ABC):
         request = pb.RescheduleRequest(
             topic=topic_name(topic), id=message_id, due=_due_time(delay, at)
         )
-        answer = await call_queue_service(self._cluster_metadata(), request, pb.RescheduleResponse)
-        return answer.state == pb.SCHEDULE_STATE_PENDING
+        response = await call_queue_service(
+            self._cluster_metadata(), request, pb.RescheduleResponse
+        )
+        return response.state == pb.SCHEDULE_STATE_PENDING
 
 
 async def schedule_message(

@@ -20,14 +20,14 @@ async def count_scheduled_messages(admin: Admin, queue: QueueDescription) -> int
 
     The count includes messages that the queue's filters will leave out.
     """
-    metadata, total = admin._metadata, 0  # noqa: SLF001 - this is a part of the client
+    metadata, scheduled_count = admin._metadata, 0  # noqa: SLF001 - this is a part of the client
     try:
         async with asyncio.timeout(TIMEOUT_S):
             for topic in dict.fromkeys(binding.topic for binding in queue.bindings):
                 request = pb.ListScheduledRequest(topic=topic, limit=0)
-                total += (
+                scheduled_count += (
                     await call_queue_service(metadata, request, pb.ListScheduledResponse)
                 ).total
     except (ClientError, TimeoutError):
         return None
-    return total
+    return scheduled_count

@@ -1,6 +1,7 @@
-"""Settles the messages of one `Queue`, and keeps their leases and flags up to date.
+"""Acknowledges, nacks, rejects, releases and extends the messages of one `Queue`.
 
-A settlement travels on the queue's stream if that is open, and by a call of Settle otherwise.
+Each such action is a settlement, and also updates the lease and the flags of its `Message`. A
+settlement travels on the queue's stream if that is open, and by a call of Settle otherwise.
 """
 
 from __future__ import annotations
@@ -28,10 +29,16 @@ from streamlog.model.settings.queue import (
 from streamlog.v1 import queue_service_pb2 as pb
 
 CLOSE_TIMEOUT_S: Final = 3.0
-"""How long `close` waits for settlements. Unsettled messages are redelivered after their leases."""
-_SUCCESSES: Final = (pb.SETTLE_RESULT_OK, GONE_WHEN_REPEATED)
+"""How long `close` waits for the cluster to confirm outstanding acks, nacks and releases.
+
+Messages that are still unconfirmed then are redelivered when their leases end.
+"""
+_SUCCESSFUL_SETTLE_RESULTS: Final = (pb.SETTLE_RESULT_OK, GONE_WHEN_REPEATED)
 HANDLED_RESULTS_WAIT_MS: Final = 100
-"""How long a node may delay confirming a handler's acknowledgement. A stopping run waits for that."""
+"""How long a node may delay confirming the acknowledgement that follows a handler's return.
+
+`Queue.run` waits for these confirmations when it stops.
+"""
 UNAWAITED_RESULTS_WAIT_MS: Final = 1_000
 """How long a node may delay the results of `ack_nowait`, to send them with the next delivery."""
 
@@ -58,7 +65,10 @@ class MessageSettler:
         """The messages that `ack_nowait` has collected in this turn of the event loop."""
         self._pending_nowait_results: dict[SettlementFuture, None] = {}
         self._maybe_acked_receipts: set[bytes] = set()
-        """The receipts of those messages in `_unsent_nowait_acks` that may be acknowledged already."""
+        """The receipts of the messages in `_unsent_nowait_acks` that are being acknowledged a second time.
+
+        Their earlier acknowledgement may have succeeded.
+        """
         self._queue = start.queue
         self._unconfirmed_ack_count = 0
         """The number of messages given to `ack_nowait` whose outcome is not known yet."""
@@ -94,12 +104,12 @@ class MessageSettler:
             self._send_nowait_acks()
             self.stream.request_results_now()
             await asyncio.wait(list(self._pending_nowait_results))
-        sent_s = asyncio.get_running_loop().time()
+        sent_at_s = asyncio.get_running_loop().time()
         if how == pb.DISPOSITION_EXTEND:
             results = await _await_results(self._send(messages, how, for_ms, ""))
             for message, result in zip(messages, results, strict=True):
                 if result == pb.SETTLE_RESULT_OK:
-                    message.leased_at_s = sent_s
+                    message.leased_at_s = sent_at_s
                     message.lease_ms = message.lease_ms if for_ms is None else for_ms
                 else:
                     log_lost_lease(message, "it had ended before it was extended")
@@ -107,9 +117,9 @@ class MessageSettler:
         # An extension that this settlement overtakes has lost nothing.
         lease_watched_flags = [message.is_lease_watched for message in messages]
         is_ack = how == pb.DISPOSITION_ACK
-        repeat_flags = []
+        repeated_ack_flags = []
         for message in messages:
-            repeat_flags.append(is_ack and message.may_be_acknowledged)
+            repeated_ack_flags.append(is_ack and message.may_be_acknowledged)
             message.may_be_acknowledged |= is_ack
             message.is_lease_watched = False
         try:
@@ -119,12 +129,16 @@ class MessageSettler:
         finally:
             for message, was_watched in zip(messages, lease_watched_flags, strict=True):
                 message.is_lease_watched = was_watched
-        _log_late_settlements(messages, results, sent_s)
+        _log_late_settlements(messages, results, sent_at_s)
         are_all_settled = True
-        for message, result, is_repeat in zip(messages, results, repeat_flags, strict=True):
+        for message, result, is_repeated_ack in zip(
+            messages, results, repeated_ack_flags, strict=True
+        ):
             message.is_settled = True
             message.is_lease_watched = False
-            if result not in _SUCCESSES and not (is_repeat and result == pb.SETTLE_RESULT_GONE):
+            if result not in _SUCCESSFUL_SETTLE_RESULTS and not (
+                is_repeated_ack and result == pb.SETTLE_RESULT_GONE
+            ):
                 are_all_settled = False
                 message.may_be_acknowledged &= not is_ack
         return are_all_settled
@@ -153,8 +167,12 @@ class MessageSettler:
         self.stream.request_results_now()
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + CLOSE_TIMEOUT_S
-        if outcomes := [outcome for _, outcome in self.stream.unconfirmed if not outcome.done()]:
-            await asyncio.wait(outcomes, timeout=CLOSE_TIMEOUT_S / 2)
+        if result_futures := [
+            result_future
+            for _, result_future in self.stream.unconfirmed
+            if not result_future.done()
+        ]:
+            await asyncio.wait(result_futures, timeout=CLOSE_TIMEOUT_S / 2)
         await self.stream.close()
         if tasks := [
             settler.send_task
@@ -171,33 +189,40 @@ class MessageSettler:
     def _send_nowait_acks(self) -> None:
         messages = self._unsent_nowait_acks
         self._unsent_nowait_acks = []
-        repeats = self._maybe_acked_receipts
+        repeated_receipts = self._maybe_acked_receipts
         self._maybe_acked_receipts = set()
-        sent_s = asyncio.get_running_loop().time()
-        step = SETTLE_RECEIPTS_MAX
-        outcomes = self._send(messages, pb.DISPOSITION_ACK, None, "", UNAWAITED_RESULTS_WAIT_MS)
-        for number, outcome in enumerate(outcomes):
-            part = messages[number * step : (number + 1) * step]
-            self._pending_nowait_results[outcome] = None
-            outcome.add_done_callback(partial(self._on_nowait_ack_results, part, repeats, sent_s))
+        sent_at_s = asyncio.get_running_loop().time()
+        chunk_size = SETTLE_RECEIPTS_MAX
+        result_futures = self._send(
+            messages, pb.DISPOSITION_ACK, None, "", UNAWAITED_RESULTS_WAIT_MS
+        )
+        for chunk_index, result_future in enumerate(result_futures):
+            message_chunk = messages[chunk_index * chunk_size : (chunk_index + 1) * chunk_size]
+            self._pending_nowait_results[result_future] = None
+            result_future.add_done_callback(
+                partial(self._on_nowait_ack_results, message_chunk, repeated_receipts, sent_at_s)
+            )
 
     def _on_nowait_ack_results(
         self,
         messages: list[AnyMessage],
         repeated_receipts: set[bytes],
-        sent_s: float,
-        outcome: SettlementFuture,
+        sent_at_s: float,
+        result_future: SettlementFuture,
     ) -> None:
-        del self._pending_nowait_results[outcome]
-        if isinstance(results := outcome.result(), ClientError):
+        del self._pending_nowait_results[result_future]
+        if isinstance(results := result_future.result(), ClientError):
             LOG.warning(
                 "queue_call_failed",
                 extra={**message_log_fields(messages[0]), "error": str(results)},
             )
         elif results.count(pb.SETTLE_RESULT_OK) < len(results):
-            _log_late_settlements(messages, results, sent_s)
+            _log_late_settlements(messages, results, sent_at_s)
             for message, result in zip(messages, results, strict=True):
-                if result not in _SUCCESSES and message.receipt not in repeated_receipts:
+                if (
+                    result not in _SUCCESSFUL_SETTLE_RESULTS
+                    and message.receipt not in repeated_receipts
+                ):
                     message.may_be_acknowledged = False
         # The end of the event loop also causes ClientClosed.
         if self._loop is not None and not isinstance(results, ClientClosed):
@@ -207,7 +232,7 @@ class MessageSettler:
         self,
         messages: Iterable[AnyMessage],
         disposition: pb.Disposition,
-        for_ms: int | None,
+        delay_or_lease_ms: int | None,
         error: str,
         results_wait_ms: int = 0,
     ) -> list[SettlementFuture]:
@@ -217,7 +242,10 @@ class MessageSettler:
         pending_settlements = [
             (
                 pb.Settlement(
-                    receipts=receipt_chunk, disposition=disposition, duration_ms=for_ms, error=error
+                    receipts=receipt_chunk,
+                    disposition=disposition,
+                    duration_ms=delay_or_lease_ms,
+                    error=error,
                 ),
                 create_future(),
             )
@@ -235,26 +263,26 @@ class MessageSettler:
                 self.stream.settle(pending_settlement, results_wait_ms)
         else:
             self._unary_settler.add(pending_settlements)
-        return [outcome for _, outcome in pending_settlements]
+        return [result_future for _, result_future in pending_settlements]
 
 
-async def _await_results(outcomes: list[SettlementFuture]) -> list[pb.SettleResult]:
+async def _await_results(result_futures: list[SettlementFuture]) -> list[pb.SettleResult]:
     results: list[pb.SettleResult] = []
-    for outcome in outcomes:
-        if isinstance(results_or_error := await outcome, ClientError):
+    for result_future in result_futures:
+        if isinstance(results_or_error := await result_future, ClientError):
             raise results_or_error
         results += results_or_error
     return results
 
 
 def _log_late_settlements(
-    messages: list[AnyMessage], results: list[pb.SettleResult], sent_s: float
+    messages: list[AnyMessage], results: list[pb.SettleResult], sent_at_s: float
 ) -> None:
     """Log a warning for each message whose lease had ended before it was settled."""
     if results.count(pb.SETTLE_RESULT_OK) == len(results):
         return
     for message, result in zip(messages, results, strict=True):
         # GONE is also the answer to a settlement that had to be sent twice.
-        is_late = sent_s >= message.leased_at_s + message.lease_ms / 1_000
+        is_late = sent_at_s >= message.leased_at_s + message.lease_ms / 1_000
         if result == pb.SETTLE_RESULT_LEASE_ENDED or (result != pb.SETTLE_RESULT_OK and is_late):
             log_lost_lease(message, "it had ended before the message was settled")

@@ -1,4 +1,7 @@
-"""Sends settlements by Settle, one call at a time, and batches those that arrive during a call."""
+"""Sends a queue's acks, nacks and other settlements with unary Settle calls, one call at a time.
+
+Settlements that arrive during a call are sent together in the next one.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,10 @@ from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
 GONE_WHEN_REPEATED: Final = pb.SETTLE_RESULT_UNSPECIFIED
-"""The client's own result for GONE after a retry, where an earlier attempt may have succeeded."""
+"""The result that the client substitutes for GONE (no such message) if it sent a settlement twice.
+
+It counts as a success, because the first attempt may be what removed the message.
+"""
 
 
 class UnarySettler:
@@ -29,7 +35,10 @@ class UnarySettler:
         self._queue = queue
         self._waiting: deque[PendingSettlement] = deque()
         self._possibly_applied_settlements: set[SettlementFuture] = set()
-        """The outcomes of the waiting settlements that the cluster may have applied already."""
+        """The result futures of the queued settlements, such as acks, that are being sent again.
+
+        The cluster may have applied their earlier attempt already.
+        """
         self.send_task: asyncio.Task[None] | None = None
 
     def add(self, pending: list[PendingSettlement]) -> None:
@@ -43,7 +52,7 @@ class UnarySettler:
 
     def resend(self, pending: list[PendingSettlement]) -> None:
         """Queue the settlements that a broken stream has left unanswered."""
-        self._possibly_applied_settlements.update(outcome for _, outcome in pending)
+        self._possibly_applied_settlements.update(result_future for _, result_future in pending)
         self.add(pending)
 
     async def _send_all(self) -> None:
@@ -68,7 +77,9 @@ class UnarySettler:
 
         def note_repeat() -> None:
             sent_settlements = islice(self._waiting, len(request.settlements))
-            self._possibly_applied_settlements.update(outcome for _, outcome in sent_settlements)
+            self._possibly_applied_settlements.update(
+                result_future for _, result_future in sent_settlements
+            )
 
         response = await call_queue_service(self._metadata, request, pb.SettleResponse, note_repeat)
         results = iter(response.results)
@@ -76,12 +87,14 @@ class UnarySettler:
             self._complete_oldest_settlement(list(islice(results, len(settlement.receipts))))
 
     def _complete_oldest_settlement(self, result: list[pb.SettleResult] | ClientError) -> None:
-        _, outcome = self._waiting.popleft()
-        if outcome in self._possibly_applied_settlements and not isinstance(result, ClientError):
+        _, result_future = self._waiting.popleft()
+        if result_future in self._possibly_applied_settlements and not isinstance(
+            result, ClientError
+        ):
             result = [
                 GONE_WHEN_REPEATED if receipt_result == pb.SETTLE_RESULT_GONE else receipt_result
                 for receipt_result in result
             ]
-        self._possibly_applied_settlements.discard(outcome)
-        if not outcome.done():
-            outcome.set_result(result)
+        self._possibly_applied_settlements.discard(result_future)
+        if not result_future.done():
+            result_future.set_result(result)

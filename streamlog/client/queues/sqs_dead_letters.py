@@ -18,7 +18,7 @@ from streamlog.client.queues.admin import (
 )
 from streamlog.model.text import format_count
 
-_SQS_QUEUE: Final = re.compile(r"sqs\.[A-Za-z0-9_-]+(\.fifo)?")
+_SQS_QUEUE_NAME_PATTERN: Final = re.compile(r"sqs\.[A-Za-z0-9_-]+(\.fifo)?")
 _ARN_PREFIX: Final = "arn:aws:sqs:us-east-1:123456789012:"
 """The prefix of a queue's ARN. The gateway ignores the region and the account."""
 
@@ -35,12 +35,12 @@ class SqsDeadLetterQueue:
     @property
     def summary(self) -> str:
         """A sentence for users that names the dead-letter queue and counts its messages."""
-        count = (
+        message_count_clause = (
             ""
             if self.messages is None
             else f", which holds {format_count(self.messages, 'message')}"
         )
-        return f"Dead letters go to the SQS dead-letter queue {self.name}{count}."
+        return f"Dead letters go to the SQS dead-letter queue {self.name}{message_count_clause}."
 
     @property
     def advice(self) -> str:
@@ -64,14 +64,18 @@ async def find_sqs_dead_letter_queue(
 
     Pass a name or the result of `describe_queue`. The results of `list_queues` lack the settings.
     """
-    if not _SQS_QUEUE.fullmatch(queue if isinstance(queue, str) else queue.name):
+    if not _SQS_QUEUE_NAME_PATTERN.fullmatch(queue if isinstance(queue, str) else queue.name):
         return None
-    source = await admin.describe_queue(queue) if isinstance(queue, str) else queue
-    if not _SQS_QUEUE.fullmatch(name := source.settings.get(DEAD_LETTER_TOPIC_SETTING, "")):
+    source_queue = await admin.describe_queue(queue) if isinstance(queue, str) else queue
+    if not _SQS_QUEUE_NAME_PATTERN.fullmatch(
+        dead_letter_queue_name := source_queue.settings.get(DEAD_LETTER_TOPIC_SETTING, "")
+    ):
         return None
     try:
-        return SqsDeadLetterQueue(name, (await admin.describe_queue(name)).backlog)
+        return SqsDeadLetterQueue(
+            dead_letter_queue_name, (await admin.describe_queue(dead_letter_queue_name)).backlog
+        )
     except QueueUnknown:
         return None
     except PermissionDenied:
-        return SqsDeadLetterQueue(name, None)
+        return SqsDeadLetterQueue(dead_letter_queue_name, None)

@@ -34,10 +34,13 @@ from streamlog.schemas import InvalidSchema, Schema, parse
 
 SCHEMAS_MAX: Final = 1_000
 SCHEMAS_BYTES_MAX: Final = 32 << 20
-"""The total size of the cached schemas' texts, including those that they refer to."""
+"""The limit on the total size of the cached schemas' texts, including the schemas they refer to."""
 CACHED_ERRORS_MAX: Final = 10_000
 SCHEMA_TTL_MS: Final = 300_000
-"""How long a cached schema is used before it is fetched again. An import can reassign its id."""
+"""How long a cached schema is used before it is fetched again.
+
+It must expire because importing schemas into the registry can give its id to another schema.
+"""
 REFRESH_TIMEOUT_MS: Final = 1_000
 """How long a caller waits for the registry if an expired schema could serve instead."""
 STALE_REUSE_MS: Final = 30_000
@@ -104,8 +107,8 @@ class SchemaCache:
 
         That result is the schema, or the fact that the id is unknown or its schema cannot be parsed.
         """
-        refusal = self._cached_error(schema_id, self._now_ms())
-        return isinstance(refusal, SchemaUnknown | SchemaRejected) or bool(
+        cached_error = self._cached_error(schema_id, self._now_ms())
+        return isinstance(cached_error, SchemaUnknown | SchemaRejected) or bool(
             self.get_if_fresh(schema_id)
         )
 
@@ -116,14 +119,14 @@ class SchemaCache:
         """
         if entry := self._entries.get(schema_id):
             return entry.schema
-        if refusal := self._cached_error(schema_id, -inf):
-            raise copy_error(refusal)
+        if cached_error := self._cached_error(schema_id, -inf):
+            raise copy_error(cached_error)
         return None
 
     def _cached_error(self, schema_id: int, now_ms: float) -> ClientError | None:
         for key in (schema_id, None):
-            if (refusal := self._cached_errors.get(key)) and now_ms < refusal[0]:
-                return refusal[1]
+            if (expiry_and_error := self._cached_errors.get(key)) and now_ms < expiry_and_error[0]:
+                return expiry_and_error[1]
         return None
 
     async def get(self, schema_id: int) -> Schema:
@@ -138,30 +141,34 @@ class SchemaCache:
         """
         if schema := self.get_if_fresh(schema_id):
             return schema
-        fetch = self._fetch_locks.setdefault(schema_id, _FetchLock())
-        earlier_failure = fetch.failure
-        async with fetch:
+        fetch_lock = self._fetch_locks.setdefault(schema_id, _FetchLock())
+        earlier_failure = fetch_lock.failure
+        async with fetch_lock:
             if schema := self.get_if_fresh(schema_id):
                 return schema
-            if fetch.failure and fetch.failure is not earlier_failure:
-                raise copy_error(fetch.failure)
-            if refusal := self._cached_error(schema_id, self._now_ms()):
-                raise copy_error(refusal)
-            stale = self._entries.get(schema_id)
+            if fetch_lock.failure and fetch_lock.failure is not earlier_failure:
+                raise copy_error(fetch_lock.failure)
+            if cached_error := self._cached_error(schema_id, self._now_ms()):
+                raise copy_error(cached_error)
+            expired_entry = self._entries.get(schema_id)
             try:
-                async with asyncio.timeout(REFRESH_TIMEOUT_MS / 1000 if stale else None):
+                async with asyncio.timeout(REFRESH_TIMEOUT_MS / 1000 if expired_entry else None):
                     definition = await self._fetch(schema_id)
-                    sources = await self._fetch_references(definition.references, {})
-                return self._store(schema_id, await self._parse(definition, sources), sources)
+                    referenced_schemas = await self._fetch_references(definition.references, {})
+                return self._store(
+                    schema_id, await self._parse(definition, referenced_schemas), referenced_schemas
+                )
             except (SchemaUnknown, SchemaRejected, PermissionDenied) as error:
                 self._cache_error(schema_id, error)
                 raise
             except (ClientError, TimeoutError) as error:
-                if stale is None:
-                    fetch.failure = copy_error(error) if isinstance(error, ClientError) else None
+                if expired_entry is None:
+                    fetch_lock.failure = (
+                        copy_error(error) if isinstance(error, ClientError) else None
+                    )
                     raise
-                stale.fresh_until_ms = self._now_ms() + STALE_REUSE_MS
-                return stale.schema
+                expired_entry.fresh_until_ms = self._now_ms() + STALE_REUSE_MS
+                return expired_entry.schema
 
     async def parse_definition(self, definition: SchemaDefinition) -> Schema:
         """Parse a schema, after fetching those that it refers to. The result is not cached."""
@@ -186,7 +193,10 @@ class SchemaCache:
     async def _fetch_references(
         self, references: Iterable[SchemaReference], referenced_schemas: _ReferencedSchemas
     ) -> _ReferencedSchemas:
-        """Fetch the referenced schemas recursively into `referenced_schemas`, and return `referenced_schemas`."""
+        """Fetch the schemas that `references` name, and those that they refer to, from the registry.
+
+        They are added to `referenced_schemas`, which is also returned.
+        """
         for reference in references:
             if (reference.subject, reference.version) not in referenced_schemas:
                 registered_schema = await self._admin.get_subject_version(
@@ -203,22 +213,28 @@ class SchemaCache:
                     raise local_error(Reason.INVALID_SCHEMA, error_message)
         return referenced_schemas
 
-    async def _parse(self, definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
+    async def _parse(
+        self, definition: SchemaDefinition, referenced_schemas: _ReferencedSchemas
+    ) -> Schema:
         try:
-            work = partial(_parse_with_references, definition, sources)
-            schema: Schema = await self._metadata.environment.offload(work)
+            parse_call = partial(_parse_with_references, definition, referenced_schemas)
+            schema: Schema = await self._metadata.environment.offload(parse_call)
         except InvalidSchema as error:
             raise local_error(Reason.INVALID_SCHEMA, str(error)) from None
         return schema
 
-    def _store(self, schema_id: int, schema: Schema, sources: _ReferencedSchemas) -> Schema:
+    def _store(
+        self, schema_id: int, schema: Schema, referenced_schemas: _ReferencedSchemas
+    ) -> Schema:
         previous_schema = self._evict(schema_id)
         self._cached_errors.pop(schema_id, None)
         if previous_schema is not None and previous_schema.fingerprint == schema.fingerprint:
             schema = (
                 previous_schema  # Callers may have cached things by the identity of the schema.
             )
-        size_bytes = len(schema.canonical) + sum(len(source.text) for source in sources.values())
+        size_bytes = len(schema.canonical) + sum(
+            len(referenced_schema.text) for referenced_schema in referenced_schemas.values()
+        )
         while self._entries and (
             len(self._entries) >= SCHEMAS_MAX or self._size_bytes + size_bytes > SCHEMAS_BYTES_MAX
         ):
@@ -242,7 +258,9 @@ class SchemaCache:
         self._cached_errors[key] = (self._now_ms() + ERROR_TTL_MS, copy_error(error))
 
 
-def _parse_with_references(definition: SchemaDefinition, sources: _ReferencedSchemas) -> Schema:
+def _parse_with_references(
+    definition: SchemaDefinition, referenced_schemas: _ReferencedSchemas
+) -> Schema:
     parsed_schemas: dict[tuple[str, int | None], Schema] = {}
 
     def one(schema_definition: SchemaDefinition) -> Schema:
@@ -254,6 +272,6 @@ def _parse_with_references(definition: SchemaDefinition, sources: _ReferencedSch
             schema_definition.schema_type.upper(), schema_definition.text, references, lenient=True
         )
 
-    for key, source in sources.items():
-        parsed_schemas[key] = one(source)
+    for subject_and_version, referenced_schema in referenced_schemas.items():
+        parsed_schemas[subject_and_version] = one(referenced_schema)
     return one(definition)

@@ -1,7 +1,8 @@
-"""Decodes keys and values for tools that show records, and never fails because of one of them.
+"""Decodes keys and values by their registered schemas, for tools that show records.
 
-Any binary value may begin like a header. A tool therefore shows the stored bytes, as it would
-without a registry, unless it gets a `DecodedValue`.
+A key or value that cannot be decoded never raises an error. Any binary value may happen to begin
+like the header with a schema id. A tool therefore shows the stored bytes, as it would without a
+registry, unless it gets a `DecodedValue`.
 """
 
 from __future__ import annotations
@@ -21,8 +22,10 @@ FAILED_LOOKUPS_MAX: Final = 8
 """After this many failed schema lookups in one batch, `load` skips the batch's higher ids."""
 EARLIER_IDS_MAX: Final = 256
 """How many schema ids of earlier batches are kept for `decode`."""
-_UNKNOWN: Final = "The registry has no schema with the id {}."
-_NOT_LOADED: Final = "The schema was not looked up, because too many other ids were unknown."
+_UNKNOWN_SCHEMA_TEXT: Final = "The registry has no schema with the id {}."
+_SCHEMA_NOT_LOOKED_UP_TEXT: Final = (
+    "The schema was not looked up, because too many other ids were unknown."
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -40,7 +43,7 @@ class UndecodableValue:
 
     schema_id: int
     problem: str
-    """One or more complete sentences for the user."""
+    """Why the key or value could not be decoded, in one or more complete sentences for the user."""
     is_unknown: bool = False
     """Whether the id is not known to belong to a schema, so the bytes may be any binary data."""
 
@@ -55,28 +58,28 @@ class LenientDecoder:
     def __init__(self, cache: SchemaCache) -> None:
         self._cache = cache
         self._schemas_by_id: dict[int, Schema | str | None] = {}
-        """Each id's schema, or the problem with it, or None if the cluster has no registry."""
+        """By schema id: the schema, a text that says why it is unavailable, or None without a registry."""
         self._registry_outage: tuple[float, str] = (0, "")
         """The event loop's time until which no schema is fetched after a failure, and that failure."""
 
     async def load(self, values: Iterable[bytes | None]) -> None:
         """Fetch the schemas whose ids these keys and values carry. `decode` reports any failures."""
-        headers = {value[:5] for value in values if value and value[0] == 0}
-        ids = sorted(
+        schema_headers = {value[:5] for value in values if value and value[0] == 0}
+        schema_ids = sorted(
             parsed_header[0]
-            for parsed_header in map(split_header, headers)
+            for parsed_header in map(split_header, schema_headers)
             if parsed_header and parsed_header[0]
         )
         failed_lookup_count = 0
         # Registered ids are small, so they come before the ids that binary values seem to have.
-        for schema_id in ids:
+        for schema_id in schema_ids:
             self._schemas_by_id.pop(schema_id, None)
             if (schema := self._cache.get_if_fresh(schema_id)) is not None:
                 self._schemas_by_id[schema_id] = schema
             elif failed_lookup_count < FAILED_LOOKUPS_MAX:
-                outcome = self._schemas_by_id[schema_id] = await self._fetch(schema_id)
-                failed_lookup_count += isinstance(outcome, str)
-        while len(self._schemas_by_id) > len(ids) + EARLIER_IDS_MAX:
+                schema_or_problem = self._schemas_by_id[schema_id] = await self._fetch(schema_id)
+                failed_lookup_count += isinstance(schema_or_problem, str)
+        while len(self._schemas_by_id) > len(schema_ids) + EARLIER_IDS_MAX:
             del self._schemas_by_id[next(iter(self._schemas_by_id))]
 
     def decode(
@@ -94,12 +97,14 @@ class LenientDecoder:
         ):
             return None
         schema_id, payload = id_and_payload
-        schema = self._schemas_by_id.get(schema_id, _NOT_LOADED)
+        schema = self._schemas_by_id.get(schema_id, _SCHEMA_NOT_LOOKED_UP_TEXT)
         if schema is None:
             return None
         if isinstance(schema, str):
             return UndecodableValue(
-                schema_id, schema, schema in (_NOT_LOADED, _UNKNOWN.format(schema_id))
+                schema_id,
+                schema,
+                schema in (_SCHEMA_NOT_LOOKED_UP_TEXT, _UNKNOWN_SCHEMA_TEXT.format(schema_id)),
             )
         try:
             return DecodedValue(schema_id, schema.decode(payload, native=native))
@@ -109,8 +114,8 @@ class LenientDecoder:
             )
 
     async def _fetch(self, schema_id: int) -> Schema | str | None:
-        now = asyncio.get_running_loop().time
-        if now() < self._registry_outage[0] and not self._cache.has(schema_id):
+        read_clock_s = asyncio.get_running_loop().time
+        if read_clock_s() < self._registry_outage[0] and not self._cache.has(schema_id):
             return self._registry_outage[1]
         try:
             async with asyncio.timeout(LOAD_TIMEOUT_MS / 1000):
@@ -118,7 +123,7 @@ class LenientDecoder:
         except RegistryAbsent:
             return None
         except SchemaUnknown:
-            return _UNKNOWN.format(schema_id)
+            return _UNKNOWN_SCHEMA_TEXT.format(schema_id)
         except PermissionDenied:
             return (
                 f"You may not read schema {schema_id}. You need READ on one of its subjects, "
@@ -132,5 +137,5 @@ class LenientDecoder:
             problem = f"The schema registry did not answer: {error.message}."
         except TimeoutError:
             problem = f"The schema registry did not answer within {LOAD_TIMEOUT_MS // 1000} s."
-        self._registry_outage = (now() + ERROR_TTL_MS / 1000, problem)
+        self._registry_outage = (read_clock_s() + ERROR_TTL_MS / 1000, problem)
         return problem

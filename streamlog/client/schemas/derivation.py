@@ -1,7 +1,7 @@
-"""Derives an Avro schema or a JSON Schema from a shape.
+"""Derives an Avro schema or a JSON Schema from a Python type, such as a dataclass.
 
-The same class always gives the same text, so a restarted program registers no new version.
-docs/reference/python-schemas.md has the table of types.
+The type is first described as a `TypeShape`. The same class always gives the same text, so a
+restarted program registers no new version. docs/reference/python-schemas.md has the table of types.
 """
 
 from __future__ import annotations
@@ -88,12 +88,12 @@ class _SchemaFromTypeBuilder:
         if shape.kind == "map" and _scalar_type_of(shape.children[0]) is not str:
             raise TypeError(f"The keys of {location} must be strings. {_OWN_SCHEMA_HINT}")
         if shape.kind == "other" or (shape.kind == "choice" and _scalar_type_of(shape) is None):
-            kind = shape.python.__name__ if isinstance(shape.python, type) else shape.python
+            type_name = shape.python.__name__ if isinstance(shape.python, type) else shape.python
             raise TypeError(
-                f"No schema can be derived for {kind} in {location}. {_OWN_SCHEMA_HINT}"
+                f"No schema can be derived for {type_name} in {location}. {_OWN_SCHEMA_HINT}"
             )
-        records = [child for child in shape.children if child.kind == "record"]
-        for first_record, second_record in combinations(records, 2):
+        record_shapes = [child for child in shape.children if child.kind == "record"]
+        for first_record, second_record in combinations(record_shapes, 2):
             if _distinguishing_fields(first_record) == _distinguishing_fields(second_record):
                 raise TypeError(
                     f"{first_record.python.__name__} and {second_record.python.__name__} have the same fields, so a"
@@ -112,11 +112,11 @@ class _AvroSchemaFromTypeBuilder(_SchemaFromTypeBuilder):
             return {"type": "array", "items": self.of(shape.children[0], where)}
         if shape.kind == "map":
             return {"type": "map", "values": self.of(shape.children[1], where)}
-        if (scalar := _scalar_type_of(shape)) and not _is_avro_enum(shape):
-            return _AVRO_TYPES[scalar]
+        if (scalar_type := _scalar_type_of(shape)) and not _is_avro_enum(shape):
+            return _AVRO_TYPES[scalar_type]
         # A Literal has no name of its own, so it gets that of its field, as in "Order_state".
-        own_name = None if isinstance(shape.python, type) else where.rpartition(" ")[2]
-        name, is_new = self._register_name(shape, own_name)
+        name_from_field = None if isinstance(shape.python, type) else where.rpartition(" ")[2]
+        name, is_new = self._register_name(shape, name_from_field)
         if not is_new:
             return name
         if shape.kind == "choice":
@@ -130,12 +130,14 @@ class _AvroSchemaFromTypeBuilder(_SchemaFromTypeBuilder):
         branches: dict[str, tuple[TypeShape, Any]] = {}
         for child in shape.children:
             branch = self.of(child, location)
-            label = str(branch.get("name", branch["type"]) if isinstance(branch, dict) else branch)
-            earlier_child, earlier_branch = branches.setdefault(label, (child, branch))
+            avro_type_name = str(
+                branch.get("name", branch["type"]) if isinstance(branch, dict) else branch
+            )
+            earlier_child, earlier_branch = branches.setdefault(avro_type_name, (child, branch))
             if earlier_branch != branch:
                 raise TypeError(
                     f"Avro cannot have both {earlier_child.name} and {child.name} in {location}, because it"
-                    f" stores both as {label}. Keep one of them, or give each its own field"
+                    f" stores both as {avro_type_name}. Keep one of them, or give each its own field"
                 )
         return [branch for _, branch in branches.values()]
 
@@ -227,10 +229,14 @@ def _scalar_type_of(shape: TypeShape) -> type | None:
 
     Return None if there is no such type, or if Avro cannot store it.
     """
-    kinds = (
+    python_types = (
         {shape.python} if shape.kind == "scalar" else set(map(type, to_plain_value(shape.choices)))
     )
-    return kinds.pop() if len(kinds) == 1 and kinds <= _AVRO_TYPES.keys() else None
+    return (
+        python_types.pop()
+        if len(python_types) == 1 and python_types <= _AVRO_TYPES.keys()
+        else None
+    )
 
 
 def _is_avro_enum(shape: TypeShape) -> bool:
@@ -241,12 +247,12 @@ def _is_avro_enum(shape: TypeShape) -> bool:
     )
 
 
-def _distinguishing_fields(record: TypeShape) -> dict[str, tuple[Any, ...]]:
+def _distinguishing_fields(record_shape: TypeShape) -> dict[str, tuple[Any, ...]]:
     """Return a class's field names, each with its `Literal` or enum values if it has any.
 
     Two classes in a union can be told apart only if these differ.
     """
-    return {field.name: field.shape.choices for field in record.fields}
+    return {field.name: field.shape.choices for field in record_shape.fields}
 
 
 def _schema_default_of(field: ShapeField) -> Any:

@@ -13,7 +13,9 @@ from streamlog.client.schemas.serializer import check_class, is_protobuf_class
 from streamlog.client.schemas.shapes import shape_of
 from streamlog.schemas import InvalidPayload, Schema, SchemaType, split_header
 
-_BUILDERS: Final = {kind: ObjectBuilder(is_json=kind == SchemaType.JSON) for kind in SchemaType}
+_OBJECT_BUILDERS_BY_SCHEMA_TYPE: Final = {
+    kind: ObjectBuilder(is_json=kind == SchemaType.JSON) for kind in SchemaType
+}
 
 
 class SchemaDeserializer:
@@ -93,7 +95,7 @@ class SchemaDeserializer:
         value = schema.decode(payload, native=True)
         if self._result_shape is None:
             return value
-        return _BUILDERS[schema.schema_type].build(self._result_shape, value)
+        return _OBJECT_BUILDERS_BY_SCHEMA_TYPE[schema.schema_type].build(self._result_shape, value)
 
     async def _load_schema_for(self, data: bytes) -> None:
         self._check_client_usable()

@@ -31,7 +31,7 @@ _CONVERSIONS: Final[dict[tuple[type, type], Callable[[Any], Any]]] = {
     (float, Decimal): lambda number: Decimal(repr(number)),
     (str, bytes): str.encode,
 }
-"""How a decoded value of the first type becomes one of the second."""
+"""The functions that convert a decoded value to an annotated type, by (decoded type, target type)."""
 _JSON_CONVERSIONS: Final = _CONVERSIONS | {
     (str, bytes): from_base64,
     (float, int): lambda number: int(f"{number}".removesuffix(".0")),
@@ -120,11 +120,11 @@ class ObjectBuilder:
             f"must be {_describe_expected_type(shape)}, but it is {short_repr(value)}"
         )
 
-    def _build_nested(self, step: str | int, shape: TypeShape, value: Any) -> Any:
+    def _build_nested(self, key_or_index: str | int, shape: TypeShape, value: Any) -> Any:
         try:
             return self.build(shape, value)
         except InvalidPayload as error:
-            error.path.insert(0, step)
+            error.path.insert(0, key_or_index)
             raise
 
     def choose_union_branch(self, shape: TypeShape, value: Any) -> tuple[TypeShape, Any]:

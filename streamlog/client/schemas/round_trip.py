@@ -32,9 +32,9 @@ _SUBSTITUTE_TYPES: Final[dict[type, tuple[type, ...]]] = {
     int: (float,),
     bytes: (bytearray,),
 }
-"""For each type, the other types that may be written in its place.
+"""For each annotated type, the other Python types that a serializer accepts as a field's value.
 
-A number may not stand for a time, because it has no unit.
+A number is not accepted for a date or a time, because it has no unit.
 """
 
 
@@ -80,8 +80,10 @@ class RoundTripChecker:
         if shape.kind == "union":
             branch = self._check_union_member_reads_back(shape, written_value, decoded_value)
             if not self._is_json and _is_tagged_union_value(plain_value, decoded_value):
-                ((label, written_value),) = _pair_keys_with_originals(written_value, plain_value)
-                plain_value = plain_value[label]
+                ((union_tag, written_value),) = _pair_keys_with_originals(
+                    written_value, plain_value
+                )
+                plain_value = plain_value[union_tag]
             self._check_reads_back(branch, written_value, plain_value, decoded_value)
         elif shape.kind == "choice":
             if (
@@ -136,21 +138,26 @@ class RoundTripChecker:
         self, shape: TypeShape, written_value: Any, plain_value: Any, decoded_value: Any
     ) -> None:
         element_shape = shape.children[-1] if shape.children else shape  # The parts of Any are Any.
-        for step, written_part in _pair_keys_with_originals(written_value, plain_value):
-            if isinstance(plain_value, dict) and not isinstance(step, str):
-                raise InvalidPayload(f"has the key {short_repr(step)}, which is not a string")
-            if isinstance(plain_value, dict) and step not in decoded_value:
+        for key_or_index, written_part in _pair_keys_with_originals(written_value, plain_value):
+            if isinstance(plain_value, dict) and not isinstance(key_or_index, str):
                 raise InvalidPayload(
-                    f"has the key {short_repr(step)}, which would not be read back"
+                    f"has the key {short_repr(key_or_index)}, which is not a string"
+                )
+            if isinstance(plain_value, dict) and key_or_index not in decoded_value:
+                raise InvalidPayload(
+                    f"has the key {short_repr(key_or_index)}, which would not be read back"
                 )
             try:
                 if shape.kind == "map":
-                    self._dry_run_builder.build(shape.children[0], str(step))
+                    self._dry_run_builder.build(shape.children[0], str(key_or_index))
                 self._check_reads_back(
-                    element_shape, written_part, plain_value[step], decoded_value[step]
+                    element_shape,
+                    written_part,
+                    plain_value[key_or_index],
+                    decoded_value[key_or_index],
                 )
             except InvalidPayload as error:
-                error.path.insert(0, step)
+                error.path.insert(0, key_or_index)
                 raise
 
     def _check_fields_read_back(
@@ -201,8 +208,10 @@ def _avro_ensures_round_trip(shape: TypeShape, seen_shapes: set[TypeShape]) -> b
     seen_shapes.add(shape)
     if shape.kind in ("scalar", "choice", "other"):
         return shape.kind == "scalar" and shape.python in _AVRO_TYPES
-    kinds = [branch.kind for branch in _non_null_branches(shape)] if shape.kind == "union" else []
-    if len(kinds) > 1 and set(kinds) != {"scalar"}:
+    branch_kinds = (
+        [branch.kind for branch in _non_null_branches(shape)] if shape.kind == "union" else []
+    )
+    if len(branch_kinds) > 1 and set(branch_kinds) != {"scalar"}:
         return False
     nested_shapes = (*shape.children, *(field.shape for field in shape.fields))
     return all(
@@ -266,10 +275,10 @@ def _pair_keys_with_originals(written_value: Any, plain_value: Any) -> Iterator[
         written_value = sorted(
             written_value, key=lambda element: repr(to_plain_value(element))
         )  # As `to_plain_value` sorts it.
-    steps = plain_value if isinstance(plain_value, dict) else range(len(plain_value))
+    keys_or_indexes = plain_value if isinstance(plain_value, dict) else range(len(plain_value))
     if not isinstance(written_value, list | tuple) or len(written_value) != len(plain_value):
-        written_value = [plain_value[step] for step in steps]
-    return zip(steps, written_value, strict=True)
+        written_value = [plain_value[key_or_index] for key_or_index in keys_or_indexes]
+    return zip(keys_or_indexes, written_value, strict=True)
 
 
 def _non_null_branches(union: TypeShape) -> list[TypeShape]:

@@ -88,10 +88,10 @@ class SchemaSerializer:
 
     def _encode(self, value: Any, *, native: bool) -> bytes:
         try:
-            data = to_plain_value(value)
-            payload = self._schema.encode(data, self._message_name, native=native)
+            plain_value = to_plain_value(value)
+            payload = self._schema.encode(plain_value, self._message_name, native=native)
             if self._round_trip_checker is not None:
-                self._round_trip_checker.check(value, data, payload, native=native)
+                self._round_trip_checker.check(value, plain_value, payload, native=native)
         except InvalidPayload as error:
             raise SchemaMismatch(
                 f"{error} The schema is version {self.version} of subject {self.subject!r}.",
@@ -172,7 +172,7 @@ def _check_schema_type(requested_type: str | None, actual_type: str) -> None:
         )
 
 
-def _check_message_name(schema: Schema, message: str) -> None:
+def _check_message_name(schema: Schema, message_name: str) -> None:
     from streamlog.schemas.protobuf.schema import ProtobufSchema
 
     if not isinstance(schema, ProtobufSchema):
@@ -180,7 +180,7 @@ def _check_message_name(schema: Schema, message: str) -> None:
             f"a message name is only for Protobuf, but the schema has the type {schema.schema_type}"
         )
     try:
-        schema.message_indexes(message)
+        schema.message_indexes(message_name)
     except InvalidPayload as error:
         raise ValueError(f"the serializer {error.problem}") from None
 
@@ -194,7 +194,10 @@ async def _register_or_find_schema(
 
 
 async def _proto_file_definition(
-    file: Any, admin: SchemaRegistryMethods, register: bool, versions_by_path: dict[str, int]
+    file_descriptor: Any,
+    admin: SchemaRegistryMethods,
+    register: bool,
+    versions_by_path: dict[str, int],
 ) -> SchemaDefinition:
     """Build the schema definition of a .proto file, registering or looking up its imports.
 
@@ -203,7 +206,7 @@ async def _proto_file_definition(
     from streamlog.schemas.protobuf.imports import CONFLUENT_FILES, google_file
 
     references = []
-    for imported_file in file.dependencies:
+    for imported_file in file_descriptor.dependencies:
         path = imported_file.name
         if path not in CONFLUENT_FILES and google_file(path) is None:
             if path not in versions_by_path:
@@ -214,5 +217,5 @@ async def _proto_file_definition(
                     await _register_or_find_schema(admin, path, definition, register)
                 ).version
             references.append(SchemaReference(path, path, versions_by_path[path]))
-    text = base64.b64encode(file.serialized_pb).decode()
+    text = base64.b64encode(file_descriptor.serialized_pb).decode()
     return SchemaDefinition(text, "PROTOBUF", tuple(references))

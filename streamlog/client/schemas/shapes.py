@@ -1,7 +1,8 @@
-"""Describes a dataclass, a Pydantic model or another annotation as a tree of shapes.
+"""Describes a dataclass, a Pydantic model or another type annotation as a tree of `TypeShape`s.
 
-This is the only module that inspects annotations. It recognizes Pydantic's classes by their
-attributes, so Pydantic is never imported.
+Each node of the tree is one type, such as a scalar, a list, a union or a class with fields. This is
+the only module that inspects annotations. It recognizes Pydantic's classes by their attributes, so
+Pydantic is never imported.
 """
 
 from __future__ import annotations
@@ -47,7 +48,10 @@ class TypeShape:
     """The members of an enum, or the values of a `Literal`."""
     fields: list[ShapeField] = field(default_factory=list)
     by_name: bool = False
-    """Whether a model must ignore its aliases, because they give two fields the same input."""
+    """Whether a Pydantic model must be given its input by field names instead of by their aliases.
+
+    That is so if the aliases of two fields overlap.
+    """
 
     @property
     def name(self) -> str:
@@ -70,16 +74,19 @@ class ShapeField:
     name: str
     """The name in the schema."""
     argument_path: tuple[str | int, ...]
-    """The path of the field in the constructor's input. Only an `AliasPath` has several steps."""
+    """The keys under which the class's constructor expects this field's value.
+
+    It is a single name, unless a Pydantic `AliasPath` puts the value inside nested input.
+    """
     attribute: str
     """The name of the attribute that holds the field's value in an object."""
     shape: TypeShape
     default: Any
     """The default if it is a constant, and otherwise MISSING."""
     is_required: bool
-    """Whether the class has no default of any kind."""
+    """Whether the field must be given, because it has neither a default value nor a default factory."""
     is_argument: bool = True
-    """False for a field of a dataclass that has `init=False`."""
+    """Whether the constructor takes the field, which it does unless a dataclass sets `init=False`."""
 
 
 def is_pydantic_model(kind: object) -> bool:
@@ -97,22 +104,24 @@ def shape_of(annotation: Any) -> TypeShape:
     return _build_shape(annotation, {})
 
 
-def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
+def _build_shape(annotation: Any, shapes_by_class: dict[type, TypeShape]) -> TypeShape:
     origin = get_origin(annotation) or annotation
     arguments = get_args(annotation)
     if origin is Annotated:
-        return _build_shape(arguments[0], records)
+        return _build_shape(arguments[0], shapes_by_class)
     if aliased_type := getattr(annotation, "__supertype__", getattr(annotation, "__value__", None)):
         # A `type` statement may refer to itself, which only the shape of a class can express.
-        if annotation in records:
+        if annotation in shapes_by_class:
             return TypeShape("other", annotation)
-        records[annotation] = TypeShape("other", annotation)
-        shape = _build_shape(aliased_type, records)
-        del records[annotation]
+        shapes_by_class[annotation] = TypeShape("other", annotation)
+        shape = _build_shape(aliased_type, shapes_by_class)
+        del shapes_by_class[annotation]
         return shape
     if origin in (Union, UnionType):
         return TypeShape(
-            "union", annotation, tuple(_build_shape(argument, records) for argument in arguments)
+            "union",
+            annotation,
+            tuple(_build_shape(argument, shapes_by_class) for argument in arguments),
         )
     if origin is Literal:
         return TypeShape("choice", annotation, choices=arguments)
@@ -126,31 +135,31 @@ def _build_shape(annotation: Any, records: dict[type, TypeShape]) -> TypeShape:
         return TypeShape(
             "list",
             _LIST_TYPES[origin],
-            (_build_shape(arguments[0] if arguments else Any, records),),
+            (_build_shape(arguments[0] if arguments else Any, shapes_by_class),),
         )
     if origin in (dict, abc.Mapping):
         return TypeShape(
             "map",
             dict,
-            tuple(_build_shape(argument, records) for argument in arguments or (str, Any)),
+            tuple(_build_shape(argument, shapes_by_class) for argument in arguments or (str, Any)),
         )
     if issubclass(origin, Enum):
         return TypeShape("choice", origin, choices=tuple(origin))
-    is_root = getattr(origin, "__pydantic_root_model__", False)
-    if is_root or not (is_pydantic_model(origin) or dataclasses.is_dataclass(origin)):
+    is_root_model = getattr(origin, "__pydantic_root_model__", False)
+    if is_root_model or not (is_pydantic_model(origin) or dataclasses.is_dataclass(origin)):
         return TypeShape("other", annotation)
-    if origin not in records:
-        records[origin] = TypeShape("record", origin)
-        describe = _pydantic_model_fields if is_pydantic_model(origin) else _dataclass_fields
+    if origin not in shapes_by_class:
+        shapes_by_class[origin] = TypeShape("record", origin)
+        describe_fields = _pydantic_model_fields if is_pydantic_model(origin) else _dataclass_fields
         try:
-            records[origin].fields = describe(origin, records)
+            shapes_by_class[origin].fields = describe_fields(origin, shapes_by_class)
         except NameError as error:
             raise TypeError(
                 f"an annotation of {origin.__name__} cannot be resolved ({error}); define that type"
                 " at the top level of the module"
             ) from None
-        records[origin].by_name = _must_validate_by_name(records[origin])
-    return records[origin]
+        shapes_by_class[origin].by_name = _must_validate_by_name(shapes_by_class[origin])
+    return shapes_by_class[origin]
 
 
 def _dataclass_fields(record_class: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
@@ -179,14 +188,16 @@ def _dataclass_fields(record_class: Any, records: dict[type, TypeShape]) -> list
     ]
 
 
-def _pydantic_model_fields(record_class: Any, records: dict[type, TypeShape]) -> list[ShapeField]:
+def _pydantic_model_fields(
+    record_class: Any, shapes_by_class: dict[type, TypeShape]
+) -> list[ShapeField]:
     record_class.model_rebuild()  # This resolves references to classes that were defined later.
     return [
         ShapeField(
             field_info.serialization_alias or name,
             _constructor_input_path(name, field_info, record_class.model_config),
             name,
-            _build_shape(field_info.annotation, records),
+            _build_shape(field_info.annotation, shapes_by_class),
             _constant_default(
                 MISSING
                 if field_info.is_required() or field_info.default_factory
@@ -214,16 +225,16 @@ def _constructor_input_path(
     return tuple(getattr(first_alias, "path", [first_alias]))
 
 
-def _must_validate_by_name(record: TypeShape) -> bool:
+def _must_validate_by_name(record_shape: TypeShape) -> bool:
     """Return whether a Pydantic model must get its input by field names, because its aliases overlap.
 
     Return False before Pydantic 2.11, which added that option.
     """
-    path_pairs = permutations((field.argument_path for field in record.fields), 2)
+    path_pairs = permutations((field.argument_path for field in record_shape.fields), 2)
     return (
-        is_pydantic_model(record.python)
+        is_pydantic_model(record_shape.python)
         and any(path == other_path[: len(path)] for path, other_path in path_pairs)
-        and "by_name" in signature(record.python.model_validate).parameters
+        and "by_name" in signature(record_shape.python.model_validate).parameters
     )
 
 

@@ -1,10 +1,10 @@
-"""The keys and values of a table, which records and removals change.
+"""Holds the data of a `Table`: the latest value of each key of a topic, in memory.
 
-Only the event loop changes the contents. Other threads may read `entries`, with operations of a dict
-that are atomic.
+Only the event loop changes the contents. Other threads may read `entries`, with operations of a
+dict that are atomic.
 
 Invariant: `size_bytes` is the sum of the sizes of all entries and remembered tombstones, and never
-exceeds the limit.
+exceeds the table's `max_bytes`.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ ENTRIES_PER_YIELD: Final = 10_000
 """The number of entries that a removal looks at before it lets other tasks run."""
 
 EVERY_KEY: Final = object()
-"""The key under which the watches of the whole table are kept."""
+"""A sentinel that is used in place of a key to watch the changes of all keys of a table."""
 
 
 @dataclass(slots=True)
@@ -43,11 +43,15 @@ class TableEntry:
     timestamp_ms: int
     size_bytes: int
     generation: int
-    """The `TableContents.generation` in which the record was last seen in the topic."""
+    """The number of the latest scan of the topic in which this entry's record was seen.
+
+    `TableContents.generation` counts the scans. After a rescan, entries with a lower number are
+    removed.
+    """
 
 
 class TableContents:
-    """A table's keys and values in memory. It applies records, and reports changes to the watches."""
+    """Holds the latest value of each key of a `Table`, and notifies its `TableWatch` objects of changes."""
 
     def __init__(
         self, max_bytes: int, of_key: Deserializer | None, of_value: Deserializer | None
@@ -88,16 +92,18 @@ class TableContents:
                 and (old_entry.timestamp_ms, old_entry.partition) > (timestamp_ms, partition)
             ):
                 continue  # Offsets cannot order the records of two partitions.
-            is_kept = stored_value is not None or partitions > 1
+            needs_entry = stored_value is not None or partitions > 1
             entry_bytes = (
-                ENTRY_OVERHEAD_BYTES + len(stored_key) + len(stored_value or b"") if is_kept else 0
+                ENTRY_OVERHEAD_BYTES + len(stored_key) + len(stored_value or b"")
+                if needs_entry
+                else 0
             )
-            size_bytes = (
+            new_total_bytes = (
                 self.size_bytes + entry_bytes - (0 if old_entry is None else old_entry.size_bytes)
             )
-            if size_bytes > self._max_bytes:
+            if new_total_bytes > self._max_bytes:
                 raise self._table_full_error(record.topic)
-            self.size_bytes = size_bytes
+            self.size_bytes = new_total_bytes
             value = ABSENT if stored_value is None else self._deserialize_value(record)
             new_entry = TableEntry(
                 value, partition, offset, timestamp_ms, entry_bytes, self.generation
@@ -107,7 +113,7 @@ class TableContents:
                 tombstones.pop(key, None)
             else:
                 entries.pop(key, None)
-                if is_kept:
+                if needs_entry:
                     tombstones[key] = new_entry
             if is_watched:
                 self._notify_watches(key, ABSENT if old_entry is None else old_entry.value, value)
@@ -163,11 +169,11 @@ class TableContents:
             for watch in list(watches):
                 watch._end(error)  # noqa: SLF001 - a watch is a part of the table
 
-    def _notify_watches(self, key: Any, previous: Any, value: Any) -> None:
-        if previous is not ABSENT or value is not ABSENT:
+    def _notify_watches(self, key: Any, previous_value: Any, value: Any) -> None:
+        if previous_value is not ABSENT or value is not ABSENT:
             for watched_key in (key, EVERY_KEY):
                 for watch in self._watches.get(watched_key, ()):
-                    watch._add_change(key, previous, value)  # noqa: SLF001 - as above
+                    watch._add_change(key, previous_value, value)  # noqa: SLF001 - as above
 
     # Deserializing.
 

@@ -35,7 +35,7 @@ RECORDS_PER_YIELD: Final = 2_000
 LEADER_PROBE_MS: Final = 1_000
 """How often a reader that has not reached the ends asks whether the leaders are still there."""
 RETRY_PAUSE_MS: Final = 100
-"""The pause before a failed step is repeated."""
+"""The pause before a table retries a failed read, offset lookup or catch-up."""
 
 OnRecords = Callable[[Sequence[ConsumerRecord], int], None]
 """Receives consecutive records of one partition, and the number of the topic's partitions."""
@@ -53,7 +53,11 @@ class TableTopicBounds:
     starts: dict[int, int]
     ends: dict[int, int]
     erasures: dict[int, int]
-    """The `finished_erasure` of each partition, as log_service.proto describes it."""
+    """For each partition, a number that rises whenever its leader has finished erasing keys.
+
+    It is 0 if there was no erasure, or while the newest one is not carried out. This is the field
+    `finished_erasure` of log_service.proto.
+    """
 
 
 def is_temporary(error: ClientError) -> bool:
@@ -99,7 +103,10 @@ class TopicReader(Consumer):
         self.gap_count = 0
         """The number of times that the reader has stepped over offsets without a record."""
         self.erasures: dict[int, int] = {}
-        """For each partition, the newest erasure whose records the table is known not to contain."""
+        """For each partition, the number of the newest erasure of keys that the table already reflects.
+
+        If a leader reports a higher number, the table must read the topic again to drop the erased keys.
+        """
         self.tombstone_retention_ms = math.inf
         """The topic's `delete.retention.ms` at the last lookup."""
 
@@ -127,8 +134,8 @@ class TopicReader(Consumer):
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LEADER_PROBE_MS / 1_000):
-                    for number, end in bounds.ends.items():
-                        while not self._has_read_to_offset(number, end):
+                    for partition, end_offset in bounds.ends.items():
+                        while not self._has_read_to_offset(partition, end_offset):
                             self._progress_made.clear()
                             await self._progress_made.wait()
                 return bounds
@@ -137,21 +144,28 @@ class TopicReader(Consumer):
 
     def _raise_if_fetches_keep_failing(self, bounds: TableTopicBounds) -> None:
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        for number, end in bounds.ends.items():
-            state = self._fetcher.state_of(TopicPartition(self._topic, number))
-            if state is None or state.refusal is None or state.fetch_offset >= end:
+        for partition, end_offset in bounds.ends.items():
+            fetch_state = self._fetcher.state_of(TopicPartition(self._topic, partition))
+            if (
+                fetch_state is None
+                or fetch_state.refusal is None
+                or fetch_state.fetch_offset >= end_offset
+            ):
                 continue
-            since_ms, error = state.refusal
-            if error.retriable and now_ms - since_ms >= self._metadata.policy.total_timeout_ms:
+            refused_since_ms, error = fetch_state.refusal
+            if (
+                error.retriable
+                and now_ms - refused_since_ms >= self._metadata.policy.total_timeout_ms
+            ):
                 raise copy_error(error)
 
-    def _has_read_to_offset(self, number: int, end: int) -> bool:
+    def _has_read_to_offset(self, partition: int, end_offset: int) -> bool:
         self._raise_pending_error()
-        position = self._source.position_of(TopicPartition(self._topic, number))
-        if position is None or position < end:
+        position = self._source.position_of(TopicPartition(self._topic, partition))
+        if position is None or position < end_offset:
             return False
-        if position > self._next_offsets[number]:
-            self._next_offsets[number] = position
+        if position > self._next_offsets[partition]:
+            self._next_offsets[partition] = position
             self.gap_count += 1
         return True
 
@@ -161,9 +175,11 @@ class TopicReader(Consumer):
                 await self._prepare_to_read()
                 batch = self._source.take_batch(RECORDS_PER_YIELD)
                 if batch is not None:
-                    end = batch.records[-1].offset + 1
-                    self.gap_count += end - self._next_offsets[batch.partition] > len(batch.records)
-                    self._next_offsets[batch.partition] = end
+                    batch_end_offset = batch.records[-1].offset + 1
+                    self.gap_count += batch_end_offset - self._next_offsets[batch.partition] > len(
+                        batch.records
+                    )
+                    self._next_offsets[batch.partition] = batch_end_offset
                     self._on_records(batch.records, len(self._next_offsets))
             except ClientError as error:
                 self._fail(error)
@@ -193,45 +209,47 @@ class TopicReader(Consumer):
         TopicUnknown is retried briefly, because a node may not know a new topic or partition yet.
         """
         deadline_ms = self.now_ms() + self._metadata.policy.unknown_topic_wait_ms
-        attempts = 0
+        attempt_count = 0
         while True:
             self._raise_pending_error()
             try:
                 return await self._fetch_bounds()
             except TopicUnknown:
-                attempts += 1
-                if self.now_ms() >= deadline_ms and attempts > 1:
+                attempt_count += 1
+                if self.now_ms() >= deadline_ms and attempt_count > 1:
                     if not self._next_offsets:
                         raise
                     raise self._topic_deleted_error() from None
             await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
 
     async def _fetch_bounds(self) -> TableTopicBounds:
-        asked_ms = self.now_ms()
-        read_up_to = dict(self._next_offsets)
-        partition_count = max(await self._check_topic(), len(read_up_to))
+        lookup_started_ms = self.now_ms()
+        next_offsets = dict(self._next_offsets)
+        partition_count = max(await self._check_topic(), len(next_offsets))
         partitions = [
             TopicPartition(self._topic, partition) for partition in range(partition_count)
         ]
-        starts = {
+        start_offsets = {
             topic_partition.partition: offset
             for topic_partition, offset in (await self.beginning_offsets(partitions)).items()
         }
-        ids = await self._metadata.partition_ids(partitions)
-        latest_answers = await self._offset_lookup.list_offsets(list(ids.values()), "latest")
-        ends = {answer.partition: answer.offset for answer in latest_answers}
-        erasures = {answer.partition: answer.finished_erasure for answer in latest_answers}
+        partition_ids = await self._metadata.partition_ids(partitions)
+        latest_answers = await self._offset_lookup.list_offsets(
+            list(partition_ids.values()), "latest"
+        )
+        end_offsets = {answer.partition: answer.offset for answer in latest_answers}
+        erasure_numbers = {answer.partition: answer.finished_erasure for answer in latest_answers}
         if (await self._metadata.topic(self._topic)).topic_id != self.topic_id:
             raise self._topic_deleted_error()
-        for partition, offset in read_up_to.items():
-            if offset > ends[partition]:
-                raise self._records_lost_error(partition, offset, ends[partition])
-        if partition_count > len(read_up_to):
-            self._next_offsets = starts | self._next_offsets
-            self.erasures = erasures | self.erasures
+        for partition, offset in next_offsets.items():
+            if offset > end_offsets[partition]:
+                raise self._records_lost_error(partition, offset, end_offsets[partition])
+        if partition_count > len(next_offsets):
+            self._next_offsets = start_offsets | self._next_offsets
+            self.erasures = erasure_numbers | self.erasures
             self.assign(partitions, start="earliest")
         self._fetcher.wake()
-        return TableTopicBounds(asked_ms, starts, ends, erasures)
+        return TableTopicBounds(lookup_started_ms, start_offsets, end_offsets, erasure_numbers)
 
     async def _check_topic(self) -> int:
         """Return the topic's number of partitions. Raise if the topic was recreated.
@@ -246,10 +264,10 @@ class TopicReader(Consumer):
         if answer.topic.topic_id != self.topic_id:
             raise self._topic_deleted_error()
         config = {entry.key: entry.value for entry in answer.config}
-        policy = config.get("cleanup.policy", "delete")
-        if self._require_compaction and "compact" not in policy:
+        cleanup_policy = config.get("cleanup.policy", "delete")
+        if self._require_compaction and "compact" not in cleanup_policy:
             raise WrongUse(
-                f"topic {self._topic} is not compacted (cleanup.policy is {policy}), so retention"
+                f"topic {self._topic} is not compacted (cleanup.policy is {cleanup_policy}), so retention"
                 " would delete keys from its table; set cleanup.policy=compact, or pass"
                 " require_compaction=False"
             )
@@ -264,11 +282,15 @@ class TopicReader(Consumer):
             {"topic": self._topic},
         )
 
-    def _records_lost_error(self, number: int, offset: int, end: int) -> OffsetOutOfRange:
+    def _records_lost_error(self, partition: int, offset: int, end_offset: int) -> OffsetOutOfRange:
         return OffsetOutOfRange(
-            f"the table has read {self._topic}/{number} up to offset {offset}, but the partition"
-            f" ends at {end}, as after a forced recovery; open a new table",
+            f"the table has read {self._topic}/{partition} up to offset {offset}, but the partition"
+            f" ends at {end_offset}, as after a forced recovery; open a new table",
             reason=Reason.OFFSET_OUT_OF_RANGE.name,
             code=Reason.OFFSET_OUT_OF_RANGE.info.code,
-            metadata={"topic": self._topic, "partition": str(number), "high_watermark": str(end)},
+            metadata={
+                "topic": self._topic,
+                "partition": str(partition),
+                "high_watermark": str(end_offset),
+            },
         )

@@ -60,9 +60,12 @@ from streamlog.client.tasks import Tasks
 from streamlog.client.transport import Environment
 
 CHECK_INTERVAL_MS: Final = 5_000
-"""The pause between checks while nobody calls `catch_up`."""
+"""The pause between a table's background catch-ups with its topic, while nobody calls `catch_up`."""
 TRUSTED_RETENTION_FRACTION: Final = 0.5
-"""The share of `delete.retention.ms` that a table relies on. The rest allows for wrong clocks."""
+"""The fraction of `delete.retention.ms` for which a table assumes that a tombstone is still stored.
+
+The rest is a margin for wrong clocks.
+"""
 
 
 class Table(Mapping[Any, Any]):
@@ -129,7 +132,7 @@ class Table(Mapping[Any, Any]):
         self._key_deserializer = key_deserializer
         self._contents = TableContents(max_bytes, key_deserializer, value_deserializer)
         self._catch_up_requested = asyncio.Event()
-        """An event that is set to start the next check at once."""
+        """An event that is set to make the background task catch up with the topic at once."""
         self._new_reader = partial(
             TopicReader,
             topic,
@@ -144,20 +147,20 @@ class Table(Mapping[Any, Any]):
         )
         self._reader = self._new_reader(self._contents.apply, require_compaction=require_compaction)
         self._rescan_reader: TopicReader | None = None
-        """The reader of the latest rebuild."""
+        """The second reader that most recently read the whole topic again, to find keys that have left it."""
         self._loop_guard = LoopGuard("table")
         self._tasks = Tasks(
             lambda error: self._fail_permanently(client_defect_error("table", error))
         )
         self._started = False
         self._catch_up_ended = asyncio.Event()
-        """An event that is set, and replaced, whenever a check ends."""
-        self._catch_ups_begun = self._last_successful_catch_up = 0
+        """An event that is set, and replaced, whenever an attempt to catch up with the topic ends."""
+        self._begun_catch_up_count = self._last_successful_catch_up_number = 0
         self._caught_up_at_ms = -math.inf
         self._harmless_offset_gap_count = 0
         """The number of the reader's offset gaps that are known to hide no tombstone of a table key."""
         self._tombstone_retention_ms = math.inf
-        """The topic's `delete.retention.ms` at the last good check."""
+        """The topic's `delete.retention.ms` when the table last caught up successfully."""
         self._start_offsets: dict[int, int] = {}
         self._last_error: ClientError | None = None
         self._fatal_error: ClientError | None = None
@@ -264,7 +267,7 @@ class Table(Mapping[Any, Any]):
                 " table with key_deserializer=bytes.decode"
             )
         self._raise_if_failed()
-        if not self._last_successful_catch_up:
+        if not self._last_successful_catch_up_number:
             raise WrongUse("the table is not loaded; enter it with `async with`, or await catch_up")
 
     def _raise_if_failed(self) -> None:
@@ -306,11 +309,11 @@ class Table(Mapping[Any, Any]):
             self._started = True
             self._reader.start()
             self._tasks.start(self._catch_up_periodically())
-        earlier_checks = self._catch_ups_begun
+        earlier_catch_up_count = self._begun_catch_up_count
         self._catch_up_requested.set()
         try:
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
-                while self._last_successful_catch_up <= earlier_checks:
+                while self._last_successful_catch_up_number <= earlier_catch_up_count:
                     await self._catch_up_ended.wait()
                     self._raise_if_failed()
                     if self._last_error is not None:
@@ -323,10 +326,11 @@ class Table(Mapping[Any, Any]):
 
     @property
     def staleness_ms(self) -> float:
-        """The table reflects every record that was acknowledged more than this long ago.
+        """An upper bound on how far the table lags behind its topic, in milliseconds.
 
-        It is an upper bound, which normally stays below about 5,000 ms. It grows while the table
-        cannot reach the cluster or falls behind, and is infinite until the table is loaded.
+        The table reflects every record that was acknowledged more than this long ago. The value normally
+        stays below about 5,000 ms. It grows while the table cannot reach the cluster or falls behind, and
+        is infinite until the table is loaded.
         """
         return self._reader.now_ms() - self._caught_up_at_ms
 
@@ -351,7 +355,7 @@ class Table(Mapping[Any, Any]):
         began_ms = self._reader.now_ms()
         while True:
             self._catch_up_requested.clear()
-            self._catch_ups_begun += 1
+            self._begun_catch_up_count += 1
             try:
                 await self._reconcile_with_topic(max(began_ms, self._caught_up_at_ms))
             except ClientError as error:
@@ -360,12 +364,12 @@ class Table(Mapping[Any, Any]):
                     await self._reader.stop()
                     return
                 self._last_error = self._with_table_name(error)
-                self._wake_callers()
+                self._wake_catch_up_waiters()
                 await asyncio.sleep(RETRY_PAUSE_MS / 1_000)
             else:
-                self._last_successful_catch_up = self._catch_ups_begun
+                self._last_successful_catch_up_number = self._begun_catch_up_count
                 self._last_error = None
-                self._wake_callers()
+                self._wake_catch_up_waiters()
             with suppress(TimeoutError):
                 async with asyncio.timeout(CHECK_INTERVAL_MS / 1_000):
                     await self._catch_up_requested.wait()
@@ -374,7 +378,7 @@ class Table(Mapping[Any, Any]):
         """Add the table's topic to the message of a ConnectionLost, which names only a node's address."""
         if not isinstance(error, ConnectionLost):
             return error
-        failed_action = "catch up" if self._last_successful_catch_up else "be loaded"
+        failed_action = "catch up" if self._last_successful_catch_up_number else "be loaded"
         return type(error)(
             f"the table of topic {self._topic} cannot {failed_action}, because the cluster is not available:"
             f" {message_without_grpc_prefix(error)}",
@@ -384,26 +388,26 @@ class Table(Mapping[Any, Any]):
             retriable=error.retriable,
         )
 
-    async def _reconcile_with_topic(self, since_ms: float) -> None:
+    async def _reconcile_with_topic(self, known_complete_at_ms: float) -> None:
         """Read the topic to its end, and remove the keys whose records the topic no longer has.
 
         If keys were erased, or compaction may have removed a tombstone that the table has not read, the
-        whole topic is read again. `since_ms` is the latest time at which no such tombstone was missing.
+        whole topic is read again. `known_complete_at_ms` is the latest time at which no such tombstone was missing.
         """
         reader = self._reader
         contents = self._contents
         bounds = await self._read_to_end_without_gaps()
         gap_count = reader.gap_count
-        erasures = {
+        new_erasure_numbers = {
             partition: erasure_number
             for partition, erasure_number in bounds.erasures.items()
             if erasure_number > reader.erasures[partition]
         }
-        while erasures or (
+        while new_erasure_numbers or (
             gap_count > self._harmless_offset_gap_count
-            and reader.now_ms() - since_ms >= self._safe_tombstone_retention_ms()
+            and reader.now_ms() - known_complete_at_ms >= self._safe_tombstone_retention_ms()
         ):
-            since_ms = bounds.lookup_started_ms
+            known_complete_at_ms = bounds.lookup_started_ms
             earlier_gap_count = gap_count
             await self._rescan_and_mark_entries()
             # A record may also be missing because a newer one, still unread, has replaced it.
@@ -415,23 +419,26 @@ class Table(Mapping[Any, Any]):
             # A new leader may still have the erased records. A later check then rebuilds again.
             reader.erasures |= {
                 partition: erasure_number
-                for partition, erasure_number in erasures.items()
+                for partition, erasure_number in new_erasure_numbers.items()
                 if erasure_number <= bounds.erasures[partition]
             }
             self._harmless_offset_gap_count = earlier_gap_count
-            erasures = {}
+            new_erasure_numbers = {}
             LOG.info("table_rebuilt", extra={"topic": self._topic, "removed_keys": removed_count})
-        if not self._last_successful_catch_up:
+        if not self._last_successful_catch_up_number:
             contents.check_key_deserializer(self._topic)
-        starts = bounds.starts
+        start_offsets = bounds.starts
         if any(
-            start > self._start_offsets.get(partition, 0) for partition, start in starts.items()
+            start > self._start_offsets.get(partition, 0)
+            for partition, start in start_offsets.items()
         ):
-            await contents.remove(lambda entry: entry.offset < starts.get(entry.partition, 0))
+            await contents.remove(
+                lambda entry: entry.offset < start_offsets.get(entry.partition, 0)
+            )
         contents.forget_tombstones(bounds.ends)
         self._caught_up_at_ms = bounds.lookup_started_ms
         self._harmless_offset_gap_count = gap_count
-        self._start_offsets = starts
+        self._start_offsets = start_offsets
         self._tombstone_retention_ms = reader.tombstone_retention_ms
 
     def _safe_tombstone_retention_ms(self) -> float:
@@ -447,9 +454,9 @@ class Table(Mapping[Any, Any]):
         end. Without another pass, the table would have neither of the two records.
         """
         while True:
-            gaps = self._reader.gap_count
+            earlier_gap_count = self._reader.gap_count
             bounds = await self._reader.read_to_end()
-            if self._reader.gap_count == gaps:
+            if self._reader.gap_count == earlier_gap_count:
                 return bounds
 
     async def _rescan_and_mark_entries(self) -> None:
@@ -466,8 +473,8 @@ class Table(Mapping[Any, Any]):
     def _fail_permanently(self, failure: ClientError) -> None:
         self._fatal_error = self._fatal_error or failure
         self._contents.end_watches(failure)
-        self._wake_callers()
+        self._wake_catch_up_waiters()
 
-    def _wake_callers(self) -> None:
+    def _wake_catch_up_waiters(self) -> None:
         self._catch_up_ended.set()
         self._catch_up_ended = asyncio.Event()

@@ -23,7 +23,7 @@ UNMERGED_CHANGES_MAX: Final = 1_000
 TIMEOUT_MS_MAX: Final = 2**53
 
 ABSENT: Final = object()
-"""The value of a key that the table does not have."""
+"""A sentinel that stands in for the value of a key that the table does not have."""
 
 
 class UndecodableTableValue(NamedTuple):
@@ -71,7 +71,7 @@ class TableWatch:
         self._waiting: deque[tuple[Any, Any, Any]] = deque()
         self._merged_changes: OrderedDict[Any, tuple[Any, Any]] = OrderedDict()
         """The previous and the latest value of each key that changed after those in `_waiting`."""
-        self._arrived = asyncio.Event()
+        self._change_arrived = asyncio.Event()
         self._error: ClientError | None = None
         self._ended = False
         watches.add(self)
@@ -95,13 +95,13 @@ class TableWatch:
         with suppress(TimeoutError):
             async with asyncio.timeout(None if timeout_ms is None else timeout_ms / 1_000):
                 while not (self._waiting or self._merged_changes or self._ended):
-                    self._arrived.clear()
-                    await self._arrived.wait()
+                    self._change_arrived.clear()
+                    await self._change_arrived.wait()
         if self._waiting:
             return _to_table_change(*self._waiting.popleft())
         if self._merged_changes:
-            key, values = self._merged_changes.popitem(last=False)
-            return _to_table_change(key, *values)
+            key, previous_and_latest = self._merged_changes.popitem(last=False)
+            return _to_table_change(key, *previous_and_latest)
         if self._error is not None:
             raise copy_error(self._error) from self._error.__cause__
         return None
@@ -132,14 +132,14 @@ class TableWatch:
                 ]  # Otherwise short-lived keys would pile up without a bound.
             else:
                 self._merged_changes[key] = previous, value
-        self._arrived.set()
+        self._change_arrived.set()
 
     def _end(self, error: ClientError | None) -> None:
         """Stop collecting changes. `get` returns those already collected, and then raises any `error`."""
         self._watches.discard(self)
         self._error = error
         self._ended = True
-        self._arrived.set()
+        self._change_arrived.set()
 
 
 def _to_table_change(key: Any, previous: Any, value: Any) -> TableChange:

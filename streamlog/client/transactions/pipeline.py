@@ -35,20 +35,23 @@ from streamlog.client.errors import (
 )
 from streamlog.client.groups.options import GroupOptions, checked_subscription
 from streamlog.client.log import LOG
-from streamlog.client.produce.producer import TRANSACTION_TIMEOUTS_MS, Producer
+from streamlog.client.produce.producer import TRANSACTION_TIMEOUT_RANGE_MS, Producer
 from streamlog.client.records import ConsumerRecord
 from streamlog.client.tracing_option import tracing_of
 from streamlog.client.transactions.results import PipelineResults, TracedResults
 from streamlog.model.errors import Reason
 
 POLL_MS: Final = 200
-"""How long an idle pipeline takes to notice `stop`."""
+"""How long a pipeline waits for records in one poll, and so how soon an idle one notices `stop`."""
 BATCH_TARGET_MS: Final = 1_000
 """The target processing time of a batch, so that a slow function misses no consumer group deadline."""
 BATCH_GROWTH_MAX: Final = 10
 """The largest factor by which a batch may grow over the previous one."""
 YIELD_INTERVAL_MS: Final = 20
-"""How often a function that never awaits yields to the event loop, so that heartbeats are sent."""
+"""How often a pipeline yields to the event loop between records, so that heartbeats are sent.
+
+This matters if the application's function never awaits.
+"""
 RETRY_MS_FIRST: Final = 50.0
 RETRY_MS_MAX: Final = 5_000.0
 SKIP_RECORD_HINT: Final = (
@@ -68,7 +71,10 @@ _BAD_RECORD_REASONS: Final = frozenset(
 """The error reasons that a single invalid output record can cause."""
 
 Transform = Callable[[PipelineResults], Awaitable[Exception | None]]
-"""Applies the function to a batch's inputs until one fails, and returns that one's exception."""
+"""A callable that runs a pipeline's function on each input record of a batch.
+
+It stops at the first exception and returns it. It returns None if all records succeeded.
+"""
 
 
 class PipelineClient(Protocol):
@@ -118,16 +124,16 @@ class Pipeline:
             raise ValueError("group is empty; name the consumer group that keeps the offsets")
         GroupOptions(group, topics, instance_id)  # This checks the arguments.
         self._client = client
-        self._target = topic_name(target)
+        self._target_topic = topic_name(target)
         self._function = function
-        if self._target in topics.topics:
+        if self._target_topic in topics.topics:
             raise ValueError(
                 f"the target {target!r} is also a source, so the pipeline would process its own"
                 " results; choose another topic, or write such a loop with tx.commit_offsets"
             )
         self._max_records = checked_int("max_records", max_records, 1, 1_000_000)
         timeout_ms = checked_int(
-            "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUTS_MS
+            "transaction_timeout_ms", as_ms(transaction_timeout_ms), *TRANSACTION_TIMEOUT_RANGE_MS
         )
         environment = client.settings["environment"]
         # A group's name has no colon, so the pipelines of different groups never fence each other.
@@ -251,10 +257,10 @@ class Pipeline:
         return None
 
     def _new_results_for(self, records: list[ConsumerRecord]) -> PipelineResults:
-        parts = records, self._key_serializer, self._value_serializer
+        results_arguments = records, self._key_serializer, self._value_serializer
         if self._tracing is None:
-            return PipelineResults(*parts)
-        return TracedResults(*parts, self._tracing, self._group, self._target)
+            return PipelineResults(*results_arguments)
+        return TracedResults(*results_arguments, self._tracing, self._group, self._target_topic)
 
     async def _commit(
         self, consumer: Consumer, producer: Producer, results: PipelineResults, input_indexes: range
@@ -267,7 +273,7 @@ class Pipeline:
             return
         try:
             async with producer.transaction() as transaction:
-                await transaction.send_many(self._target, results.outputs(input_indexes))
+                await transaction.send_many(self._target_topic, results.outputs(input_indexes))
                 await transaction.commit_offsets(consumer, results.offsets(input_indexes))
         except (TransactionAborted, TypeError, ValueError) as error:
             if isinstance(error, ClientError) and error.reason not in _BAD_RECORD_REASONS:
@@ -304,27 +310,27 @@ class Pipeline:
         else:
             error.add_note("Some records before it may not be committed, so do not skip it yet.")
 
-    def _adjust_batch_size(self, record_count: int, took_ms: float) -> None:
+    def _adjust_batch_size(self, record_count: int, elapsed_ms: float) -> None:
         """Size the next batch so that the function takes about `BATCH_TARGET_MS` to process it.
 
-        The last batch had `record_count` records, and took `took_ms`.
+        The last batch had `record_count` records, and took `elapsed_ms`.
         """
         batch_size_max = min(
             self._max_records, max(self._next_batch_size, BATCH_GROWTH_MAX * record_count)
         )
         self._next_batch_size = max(
-            1, min(batch_size_max, int(record_count * BATCH_TARGET_MS / max(took_ms, 0.001)))
+            1, min(batch_size_max, int(record_count * BATCH_TARGET_MS / max(elapsed_ms, 0.001)))
         )
 
     async def _apply_function(self, results: PipelineResults) -> Exception | None:
         now_ms = self._clock.monotonic_ms
-        turn_ends_ms = now_ms() + YIELD_INTERVAL_MS
+        next_yield_ms = now_ms() + YIELD_INTERVAL_MS
         try:
             with results.processing() as inputs:
                 for record in inputs:
-                    if now_ms() > turn_ends_ms:
+                    if now_ms() > next_yield_ms:
                         await asyncio.sleep(0)
-                        turn_ends_ms = now_ms() + YIELD_INTERVAL_MS
+                        next_yield_ms = now_ms() + YIELD_INTERVAL_MS
                     result = self._function(record)
                     if isawaitable(result):
                         result = await result
@@ -359,12 +365,12 @@ def _raise_unless_transient(error: ClientError) -> ClientError:
 
 
 def _merge_options(
-    name: str, options: Mapping[str, Any] | None, **pipeline_options: object
+    argument_name: str, options: Mapping[str, Any] | None, **pipeline_options: object
 ) -> dict[str, Any]:
     if options is not None and not isinstance(options, Mapping):
-        raise TypeError(f"{name} is {options!r}; give a dict of keyword arguments")
+        raise TypeError(f"{argument_name} is {options!r}; give a dict of keyword arguments")
     if conflicting_names := sorted(pipeline_options.keys() & (options or {}).keys()):
         raise ValueError(
-            f"{name} has {', '.join(conflicting_names)}, which the pipeline sets itself"
+            f"{argument_name} has {', '.join(conflicting_names)}, which the pipeline sets itself"
         )
     return {**(options or {}), **pipeline_options}

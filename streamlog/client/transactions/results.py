@@ -29,7 +29,10 @@ class PipelineResults:
         self._value_serializer = values
         self._outputs: list[Sendable] = []
         self._first_output_indexes = [0]
-        """For each finished input and the next one, the index of its first output."""
+        """For each input record, the index in `_outputs` of its first output record.
+
+        The list covers the finished input records and the next one.
+        """
 
     @property
     def finished_input_count(self) -> int:
@@ -116,33 +119,35 @@ class TracedResults(PipelineResults):
 
         def inputs() -> Iterator[ConsumerRecord]:
             for record in self.inputs:
-                span.enter_context(self._tracing.process_span(record, self._group))
+                span_stack.enter_context(self._tracing.process_span(record, self._group))
                 yield record
-                span.close()
+                span_stack.close()
 
-        with ExitStack() as span:
+        with ExitStack() as span_stack:
             yield inputs()
 
     def add(self, record: ConsumerRecord, output: object) -> None:
         if output is not None:
             super().add(record, output)
             value, key, timestamp_ms, headers = unpack_record(self._outputs[-1], lists=False)
-            with self._tracing.create_span(self._target, headers) as with_context:
-                self._outputs[-1] = key, value, timestamp_ms, with_context
+            with self._tracing.create_span(self._target, headers) as traced_headers:
+                self._outputs[-1] = key, value, timestamp_ms, traced_headers
 
 
-def _serialize(part: str, content: Any, serializer: Serializer) -> bytes | None:
+def _serialize(field_name: str, content: Any, serializer: Serializer) -> bytes | None:
     if content is not None and serializer is not None:
         content = serializer(content)
     if content is None or type(content) is bytes:
         return content
     if isinstance(content, BYTES_LIKE):
         return bytes(content)
-    kind = type(content).__name__
+    type_name = type(content).__name__
     if serializer is not None:
-        raise TypeError(f"the {part}_serializer returned a {kind}; it must return bytes")
-    origin = ", which is the source record's unless the function returns one," * (part == "key")
+        raise TypeError(f"the {field_name}_serializer returned a {type_name}; it must return bytes")
+    key_origin_note = ", which is the source record's unless the function returns one," * (
+        field_name == "key"
+    )
     raise TypeError(
-        f"the {part} of a result{origin} is of type {kind}; give bytes, or put a {part}_serializer"
+        f"the {field_name} of a result{key_origin_note} is of type {type_name}; give bytes, or put a {field_name}_serializer"
         " into the pipeline's producer_options"
     )

@@ -1,7 +1,7 @@
-"""A producer's hold on its transactional id: its epoch, and the end of each transaction.
+"""Keeps a producer's epoch for its transactional id, and commits or aborts its transactions.
 
-One background task makes the calls to the coordinator. A caller that is cancelled only stops waiting
-for that task, so a commit or an abort that has begun goes on.
+One background task makes the calls to the transaction coordinator. A caller that is cancelled only
+stops waiting for that task, so a commit or an abort that has begun continues.
 
 Invariants:
 - An epoch is used for one transaction. The next one begins only after the coordinator has ended it.
@@ -37,17 +37,17 @@ from streamlog.model.errors import Reason
 from streamlog.v1 import transaction_service_pb2 as pb
 
 ABORT_WAIT_S: Final = 5.0
-"""How long a failed block, or `close`, waits for the coordinator."""
+"""How long to wait for the coordinator when a transaction is aborted or its producer is closed."""
 RENEW_AFTER_MS: Final = 30_000
 """An id that was unused for this long is initialized again before its next transaction, because it
 may have expired. This is half of the lowest `transactional.id.expiration.ms` that nodes allow."""
 
 TransactionOutcome = Literal["open", "committed", "aborted", "unknown"]
 
-_FENCED = Reason.PRODUCER_FENCED.name
-_EXPIRED = Reason.UNKNOWN_TRANSACTIONAL_ID.name
-_FINAL_REASONS: Final = (_FENCED, _EXPIRED, Reason.INVALID_TRANSACTION_STATE.name)
-"""After these refusals of a commit, the coordinator will never know more about the transaction."""
+_FENCED_REASON = Reason.PRODUCER_FENCED.name
+_EXPIRED_ID_REASON = Reason.UNKNOWN_TRANSACTIONAL_ID.name
+_FINAL_REASONS: Final = (_FENCED_REASON, _EXPIRED_ID_REASON, Reason.INVALID_TRANSACTION_STATE.name)
+"""The error reasons of a commit request after which a retry cannot reveal the transaction's outcome."""
 
 
 class TransactionProducer(Protocol):
@@ -107,10 +107,13 @@ class TransactionalIdSession:
         """The clock, and the time at which the coordinator returned `epoch`."""
         self.fatal_error: ClientError | None = None
         self._pending_init: pb.InitTransactionsRequest | None = self._init_request(None)
-        """The request that must succeed before the next transaction, if there is one."""
+        """The InitTransactions request that must succeed before the next transaction can begin, or None."""
         self._writer: TransactionProducer | None = None
         self._transaction_to_end: TransactionEndState | None = None
-        """The transaction that has written with `epoch`, until the coordinator has ended it."""
+        """The state of the transaction that the coordinator must still commit or abort, or None.
+
+        It is set when a transaction first writes, and cleared when the coordinator has ended it.
+        """
         self._last_call_error: ClientError | None = None
         self._coordinator_calls_done = asyncio.Event()
         self._coordinator_calls_done.set()
@@ -119,7 +122,7 @@ class TransactionalIdSession:
     async def acquire_transaction_lock(self, owner: object) -> None:
         """Wait until the earlier transactions have ended. Raises WrongUse if one of them is stuck."""
         while True:
-            turns_taken = self._lock_acquisition_count
+            earlier_acquisition_count = self._lock_acquisition_count
             with suppress(TimeoutError):
                 async with asyncio.timeout(
                     self._stuck_after_s if self._transaction_lock.locked() else None
@@ -128,7 +131,7 @@ class TransactionalIdSession:
                 self.owner = owner
                 self._lock_acquisition_count = self._lock_acquisition_count + 1
                 return
-            if self._lock_acquisition_count == turns_taken:
+            if self._lock_acquisition_count == earlier_acquisition_count:
                 raise WrongUse(
                     f"another transaction of this producer has been open for {self._stuck_after_s:g} s;"
                     " transactions cannot be nested, not even in another task or thread"
@@ -182,10 +185,10 @@ class TransactionalIdSession:
 
     def start_coordinator_calls(self) -> None:
         """Start the pending commit, abort or initialization in the background, unless it is running."""
-        is_due = self._pending_init or (
+        has_pending_call = self._pending_init or (
             self._transaction_to_end is not None and self._transaction_to_end.outcome != "open"
         )
-        if is_due and self._coordinator_calls_done.is_set() and self.fatal_error is None:
+        if has_pending_call and self._coordinator_calls_done.is_set() and self.fatal_error is None:
             self._coordinator_calls_done.clear()
             self._last_call_error = None
             self._tasks.start(self._make_coordinator_calls())
@@ -237,7 +240,7 @@ class TransactionalIdSession:
                 )
         except ClientError as error:
             self._last_call_error = error
-            if error.reason == _FENCED:
+            if error.reason == _FENCED_REASON:
                 self._mark_fenced()
         finally:
             self._coordinator_calls_done.set()
@@ -272,7 +275,7 @@ class TransactionalIdSession:
         try:
             await self._call_end_transaction(commit=False)
         except ClientError as error:
-            if error.reason != _EXPIRED:
+            if error.reason != _EXPIRED_ID_REASON:
                 raise
             self._transaction_to_end, self._pending_init = None, self._init_request(self.epoch)
 
@@ -294,22 +297,24 @@ class TransactionalIdSession:
             self._mark_fenced()
 
     async def _discard_record_producer(self) -> None:
-        writer = self._writer
+        record_producer = self._writer
         self._writer = None
-        if writer is not None:
+        if record_producer is not None:
             with suppress(RecordsLost):
-                await writer.close(0)
+                await record_producer.close(0)
 
-    def _init_request(self, resumes: pb.TransactionEpoch | None) -> pb.InitTransactionsRequest:
+    def _init_request(
+        self, previous_epoch: pb.TransactionEpoch | None
+    ) -> pb.InitTransactionsRequest:
         return pb.InitTransactionsRequest(
-            transactional_id=self.name, timeout_ms=self._timeout_ms, resumes=resumes
+            transactional_id=self.name, timeout_ms=self._timeout_ms, resumes=previous_epoch
         )
 
     def _mark_fenced(self) -> None:
         self.fatal_error = ProducerFenced(
             f"a newer producer has taken the transactional id {self.name!r} over; close this one,"
             " and give each running producer an id of its own",
-            reason=_FENCED,
+            reason=_FENCED_REASON,
             code=Reason.PRODUCER_FENCED.info.code,
         )
 

@@ -1,7 +1,7 @@
-"""The `with` block of one transaction.
+"""Implements `Transaction`, the context manager in which a producer writes one transaction.
 
-Invariant: a commit is requested only after every call in the block has succeeded, and every record
-has been acknowledged.
+Invariant: a commit is requested only after every call in the `with` block has succeeded, and every
+record has been acknowledged.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class Transaction:
         self._end_state = TransactionEndState()
         self._writer: TransactionProducer | None = None
         """The producer that sends the records. It is set only while the transaction accepts calls."""
-        self._is_used = self._holds_transaction_lock = False
+        self._was_entered = self._holds_transaction_lock = False
         self._is_empty = True
         self._failure: BaseException | None = None
         self._running_call_count = 0
@@ -104,11 +104,11 @@ class Transaction:
         """Wait for earlier transactions, and begin. `owner` identifies the calling task or thread."""
         self._loop_guard.check()
         session = self._session
-        if self._is_used:
+        if self._was_entered:
             raise WrongUse("a transaction is used once; call producer.transaction() again")
         if session.owner == owner:
             raise WrongUse("transactions cannot be nested; end the open one first")
-        self._is_used = True
+        self._was_entered = True
         try:
             await session.acquire_transaction_lock(owner)
             self._holds_transaction_lock = True
@@ -132,15 +132,15 @@ class Transaction:
             raise self._not_committed_error()
 
     async def _commit(self) -> None:
-        writer = self._writer
+        record_producer = self._writer
         self._writer = None
         while self._running_call_count and self._failure is None:
             self._call_finished.clear()
             await self._call_finished.wait()
-        if writer is None or self._failure is not None or self.outcome != "open":
+        if record_producer is None or self._failure is not None or self.outcome != "open":
             return
         try:
-            await writer.flush()
+            await record_producer.flush()
         except ClientError as error:
             self._failure = error.first_error if isinstance(error, RecordsLost) else error
             return
@@ -169,14 +169,14 @@ class Transaction:
 
     def _not_committed_error(self) -> ClientError:
         """Build the error to raise for a transaction that was aborted, or whose outcome is unknown."""
-        name = self._session.name
+        transactional_id = self._session.name
         fatal_error = self._session.fatal_error
         cause = self._failure or self._end_state.error or fatal_error
         client_error = cause if isinstance(cause, ClientError) else None
         error: ClientError
         if self.outcome == "unknown":
             error = TransactionOutcomeUnknown(
-                f"the transaction of {name!r} may or may not be committed ({cause}); call its"
+                f"the transaction of {transactional_id!r} may or may not be committed ({cause}); call its"
                 " resolve() before you repeat the work",
                 reason=client_error.reason if client_error else "",
                 code=client_error.code if client_error else ABORTED,
@@ -187,7 +187,7 @@ class Transaction:
         else:
             error_message = client_error.message if client_error else repr(cause)
             if client_error is None or client_error.reason != Reason.TRANSACTION_TIMED_OUT.name:
-                error_message = f"the transaction of {name!r} was aborted, and nothing of it counts: {error_message}"
+                error_message = f"the transaction of {transactional_id!r} was aborted, and nothing of it counts: {error_message}"
             error = TransactionAborted(
                 error_message,
                 reason=client_error.reason if client_error else "",
@@ -256,11 +256,11 @@ class Transaction:
             TypeError: The key, the value or a header is not bytes.
             ValueError: An argument is out of range.
         """
-        with self._fail_transaction_on_error() as writer:
+        with self._fail_transaction_on_error() as record_producer:
             self._session.note_write(self._end_state)
             self._is_empty = False
             send = partial(
-                writer.send_nowait,
+                record_producer.send_nowait,
                 topic,
                 value,
                 key=key,
@@ -269,7 +269,7 @@ class Transaction:
                 partition=partition,
                 expires_at_ms=expires_at_ms,
             )
-            await writer._send_when_room(send)  # noqa: SLF001
+            await record_producer._send_when_room(send)  # noqa: SLF001
 
     async def send_many(
         self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable]
@@ -288,11 +288,11 @@ class Transaction:
             BufferFull: The buffer had no room within `max_block_ms`.
             WrongUse: The transaction is not open.
         """
-        with self._fail_transaction_on_error() as writer:
+        with self._fail_transaction_on_error() as record_producer:
             self._session.note_write(self._end_state)
-            count = await writer.send_many(topic, records)
-            self._is_empty = self._is_empty and not count
-            return count
+            record_count = await record_producer.send_many(topic, records)
+            self._is_empty = self._is_empty and not record_count
+            return record_count
 
     async def commit_offsets(
         self, consumer: GroupConsumer, offsets: Mapping[Any, int | OffsetAndMetadata] | None = None

@@ -48,12 +48,12 @@ _VERSION_GATED_RESOURCE_TYPES: Final = (
     (ResourceType.MQTT_TOPIC, "ACLs on MQTT topics", VERSION_WITH_MQTT),
 )
 ENTRIES_MAX: Final = 20_000
-"""The most access entries per cluster.
+"""The most access entries (users, API keys, role members, ACLs and quotas) that a cluster may have.
 
 Every node re-indexes all entries at each change, which takes about 30 ms at the limit.
 """
 EXTRA_DENIALS_MAX: Final = 5_000
-"""Denials that may be added beyond ENTRIES_MAX, so that an administrator can always stop a user."""
+"""How many deny ACLs may be added beyond ENTRIES_MAX, so that an administrator can always stop a user."""
 SHOWN_CHARACTERS_MAX: Final = 600
 
 
@@ -82,13 +82,13 @@ def alter_access(state: MetadataState, command: AlterAccess) -> CommandDecision[
     _check_entry_limit(old_entries, new_entries)
     if command.caller:
         _check_caller_not_locked_out(new_entries, command)
-    change = AccessChanged(
+    access_change = AccessChanged(
         _entries_missing_from(old_entries, new_entries),
         tuple(map(without_secrets, _entries_missing_from(new_entries, old_entries))),
     )
     decoy_key = b"" if state.decoy_key else command.decoy_key
-    record = replace(change, decoy_key=decoy_key, request_id=command.request_id)
-    return CommandDecision(() if command.validate_only else (record,), change)
+    record = replace(access_change, decoy_key=decoy_key, request_id=command.request_id)
+    return CommandDecision(() if command.validate_only else (record,), access_change)
 
 
 def required_access_features(entries: tuple[AccessEntry, ...]) -> Iterator[tuple[str, int]]:
@@ -211,8 +211,11 @@ def _denies_user_everything(denial: AccessEntry) -> bool:
     Such ACLs are exempt from the limit on entries, because a user can have only one for each type.
     """
     user = _user_of(denial)
-    is_total = isinstance(denial, Acl) and (denial.operation, denial.name) == (Operation.ALL, ANY)
-    return is_total and user != ANY and not user.startswith(OIDC_PREFIX)
+    covers_everything = isinstance(denial, Acl) and (denial.operation, denial.name) == (
+        Operation.ALL,
+        ANY,
+    )
+    return covers_everything and user != ANY and not user.startswith(OIDC_PREFIX)
 
 
 def _user_of(entry: AccessEntry) -> str:
@@ -230,10 +233,10 @@ def _user_of(entry: AccessEntry) -> str:
             return entry.user
 
 
-def check_user_exists(entries: Mapping[str, AccessEntry], name: str) -> None:
-    """Raise UNKNOWN_ACCESS_ENTRY unless `name` is an existing user, an OpenID user or the wildcard."""
-    if name != ANY and not name.startswith(OIDC_PREFIX):
-        _check_entry_exists(entries, User(name))
+def check_user_exists(entries: Mapping[str, AccessEntry], user_name: str) -> None:
+    """Raise UNKNOWN_ACCESS_ENTRY unless `user_name` is an existing user, an OpenID user or the wildcard."""
+    if user_name != ANY and not user_name.startswith(OIDC_PREFIX):
+        _check_entry_exists(entries, User(user_name))
 
 
 def _check_entry_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> None:
@@ -249,8 +252,11 @@ def _check_caller_not_locked_out(entries: Mapping[str, AccessEntry], command: Al
     policy = AccessPolicy(entries.values())
     user = command.caller
     principals = policy.principals_of(user, command.caller_roles)
-    exists = user in policy.users or user.startswith(OIDC_PREFIX)
-    if not (exists and policy.decide(principals, Operation.ALTER, ResourceType.CLUSTER).allowed):
+    does_caller_exist = user in policy.users or user.startswith(OIDC_PREFIX)
+    if not (
+        does_caller_exist
+        and policy.decide(principals, Operation.ALTER, ResourceType.CLUSTER).allowed
+    ):
         raise StreamlogError(
             Reason.INVALID_REQUEST,
             f"after this change {user} could not change users and ACLs any more: let another"

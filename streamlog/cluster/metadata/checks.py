@@ -66,12 +66,12 @@ def check_topic_name(name: str) -> None:
     if _TOPIC_NAME_PATTERN.fullmatch(name) and name not in {".", ".."}:
         return
     quoted_name = ascii(name[:TOPIC_NAME_CHARACTERS_MAX])
-    length = len(name)
+    character_count = len(name)
     raise StreamlogError(
         Reason.INVALID_TOPIC_NAME,
-        f"topic name {quoted_name} ({length} characters) is not allowed: 1 to"
+        f"topic name {quoted_name} ({character_count} characters) is not allowed: 1 to"
         f" {TOPIC_NAME_CHARACTERS_MAX} characters of [a-zA-Z0-9._-], and not '.' or '..'",
-        {"name": quoted_name, "length": str(length)},
+        {"name": quoted_name, "length": str(character_count)},
     )
 
 

@@ -34,10 +34,10 @@ def encode_record(record: Record) -> bytes:
     return record_to_proto(record).SerializeToString()
 
 
-def decode_record(data: bytes) -> Record:
+def decode_record(record_bytes: bytes) -> Record:
     """Parse a record from the log. Raises UnreadableMetadata."""
     try:
-        record = record_from_proto(pb.MetadataRecord.FromString(data))
+        record = record_from_proto(pb.MetadataRecord.FromString(record_bytes))
     except DecodeError as error:
         raise UnreadableMetadata("a metadata record is not a valid MetadataRecord") from error
     if record is None:
@@ -56,10 +56,10 @@ def encode_snapshot(state: MetadataState) -> bytes:
     return metadata_state_to_proto(state, message).SerializeToString(deterministic=True)
 
 
-def decode_snapshot(data: bytes) -> MetadataState:
+def decode_snapshot(snapshot_bytes: bytes) -> MetadataState:
     """Parse a snapshot of the cluster metadata, and rebuild its indexes. Raises UnreadableMetadata."""
     try:
-        message = pb.MetadataSnapshot.FromString(data)
+        message = pb.MetadataSnapshot.FromString(snapshot_bytes)
     except DecodeError as error:
         raise UnreadableMetadata("the metadata snapshot is not a valid MetadataSnapshot") from error
     if message.format_version != SNAPSHOT_FORMAT_VERSION:

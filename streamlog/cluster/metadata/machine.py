@@ -86,8 +86,8 @@ class MetadataMachine(StateMachine[MetadataState, Command, Record]):
     def encode(self, record: Record) -> bytes:
         return codec.encode_record(record)
 
-    def decode(self, data: bytes) -> Record:
-        return codec.decode_record(data)
+    def decode(self, record_bytes: bytes) -> Record:
+        return codec.decode_record(record_bytes)
 
     def snapshot(self, state: MetadataState) -> bytes:
         return codec.encode_snapshot(state)
@@ -149,11 +149,14 @@ def _allocate_producer_ids(
     state: MetadataState, command: AllocateProducerIds
 ) -> CommandDecision[Record]:
     first_producer_id = state.next_producer_id
-    count = command.count
-    if not 1 <= count <= PRODUCER_IDS_PER_BLOCK_MAX or first_producer_id + count > PRODUCER_ID_MAX:
+    block_size = command.count
+    if (
+        not 1 <= block_size <= PRODUCER_IDS_PER_BLOCK_MAX
+        or first_producer_id + block_size > PRODUCER_ID_MAX
+    ):
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"a block of {count} producer ids is out of range: 1 to {PRODUCER_IDS_PER_BLOCK_MAX}",
+            f"a block of {block_size} producer ids is out of range: 1 to {PRODUCER_IDS_PER_BLOCK_MAX}",
         )
-    record = ProducerIdsAllocated(command.node_id, first_producer_id + count)
-    return CommandDecision((record,), ProducerIdBlock(first_producer_id, count))
+    record = ProducerIdsAllocated(command.node_id, first_producer_id + block_size)
+    return CommandDecision((record,), ProducerIdBlock(first_producer_id, block_size))

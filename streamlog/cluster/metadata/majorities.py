@@ -38,8 +38,8 @@ def stays_available_without(partition: Partition, unavailable: Collection[NodeId
         *(replica.node_id for replica in partition.lost_leaving_replicas),
     )
     return all(
-        keeps_majority(nodes, non_voting_node_ids)
-        for nodes in _earlier_voter_sets(partition, non_voting_node_ids)
+        keeps_majority(voter_node_ids, non_voting_node_ids)
+        for voter_node_ids in _earlier_voter_sets(partition, non_voting_node_ids)
     )
 
 
@@ -71,8 +71,12 @@ def _earlier_voter_sets(
     leaving_node_ids = list(dict.fromkeys(replica.node_id for replica in partition.leaving))
     voter_sets = [list(dict.fromkeys((*leaving_node_ids, *staying_node_ids)))]
     if newest_assigned_offset < newest_leaving_offset:
-        worst_first = sorted(partition.node_ids, key=lambda node_id: node_id not in unavailable)
-        other_node_ids = [node_id for node_id in worst_first if node_id not in leaving_node_ids]
+        unavailable_first_node_ids = sorted(
+            partition.node_ids, key=lambda node_id: node_id not in unavailable
+        )
+        other_node_ids = [
+            node_id for node_id in unavailable_first_node_ids if node_id not in leaving_node_ids
+        ]
         voter_sets.append(
             leaving_node_ids
             + other_node_ids[: max(0, len(partition.replicas) - len(leaving_node_ids))]

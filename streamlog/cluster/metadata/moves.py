@@ -39,9 +39,12 @@ from streamlog.cluster.metadata.topics import find_topic
 from streamlog.model.errors import Reason, StreamlogError
 
 ASSIGNMENTS_MAX = 1_000
-"""The limit per command, which bounds the size of its record."""
+"""The most partitions that one command may reassign, which bounds the size of its metadata record."""
 LEAVING_REPLICAS_MAX = 2 * REPLICATION_FACTOR_MAX
-"""The maximum number of leaving replicas that a partition may have before its move is settled."""
+"""The most old replicas that a partition may have waiting for deletion until its move finishes.
+
+A reassignment that would leave more behind is refused.
+"""
 _UNKNOWN_OFFSET = Position(0)
 
 
@@ -68,15 +71,17 @@ def reassign_partitions(
         partition = _find_partition(state, assignment)
         if command.order_only and not _is_only_reordering(partition, assignment):
             continue  # Another assignment came first.
-        key = (partition.topic_id, partition.number)
-        if key in desired_partitions:
+        partition_key = (partition.topic_id, partition.number)
+        if partition_key in desired_partitions:
             raise _invalid_assignment_error(assignment, "is named twice")
         _check_assigned_nodes(state, assignment, partition, command.dead_nodes, command.force)
         replicas = _replicas_for_nodes(state, partition, assignment.node_ids)
-        desired_partitions[key] = reassigned_partition(partition, replicas, _UNKNOWN_OFFSET)
-        _check_leaving_replica_limit(desired_partitions[key], assignment)
+        desired_partitions[partition_key] = reassigned_partition(
+            partition, replicas, _UNKNOWN_OFFSET
+        )
+        _check_leaving_replica_limit(desired_partitions[partition_key], assignment)
         if replicas != partition.replicas:
-            reassignments.append(Reassignment(*key, replicas))
+            reassignments.append(Reassignment(*partition_key, replicas))
     response = tuple(desired_partitions.values())
     if command.validate_only or not reassignments:
         return CommandDecision((), response)
@@ -106,11 +111,13 @@ def set_replication_factor(
         move = planner.plan_replica_count(partition, command.replication_factor)
         if move is None:
             in_service_nodes = nodes_in_service(state, command.dead_nodes)
-            unit = "hosts" if host_count(in_service_nodes) < len(in_service_nodes) else "nodes"
+            hosts_or_nodes = (
+                "hosts" if host_count(in_service_nodes) < len(in_service_nodes) else "nodes"
+            )
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
                 f"{command.replication_factor} replicas of {command.topic}/{partition.number}:"
-                f" only {host_count(in_service_nodes)} {unit} are alive and in service:"
+                f" only {host_count(in_service_nodes)} {hosts_or_nodes} are alive and in service:"
                 " bring nodes back",
             )
         assignment = Assignment(topic.name, partition.number, move.node_ids)
@@ -137,12 +144,14 @@ def renew_replica(state: MetadataState, command: RenewReplica) -> CommandDecisio
     if topic is None or command.partition >= len(topic.partitions):
         return CommandDecision((), None)
     partition = topic.partitions[command.partition]
-    ids = [replica.replica_id for replica in partition.replicas]
-    if command.replica_id not in ids or len(ids) + len(partition.leaving) == 1:
+    replica_ids = [replica.replica_id for replica in partition.replicas]
+    if command.replica_id not in replica_ids or len(replica_ids) + len(partition.leaving) == 1:
         return CommandDecision((), None)
-    new_id = ReplicaId(partition.next_replica_id)
+    new_replica_id = ReplicaId(partition.next_replica_id)
     replicas = tuple(
-        replace(replica, replica_id=new_id) if replica.replica_id == command.replica_id else replica
+        replace(replica, replica_id=new_replica_id)
+        if replica.replica_id == command.replica_id
+        else replica
         for replica in partition.replicas
     )
     record = PartitionsReassigned((Reassignment(topic.topic_id, partition.number, replicas),))
@@ -155,18 +164,18 @@ def settle_partitions(state: MetadataState, command: SettlePartitions) -> Comman
     A report about an earlier assignment of a partition is ignored.
     """
     settled_partitions: dict[tuple[int, int], None] = {}
-    for group in command.groups:
-        topic = state.topics.get(group.topic_id)
-        if topic is None or group.partition >= len(topic.partitions):
+    for move_report in command.groups:
+        topic = state.topics.get(move_report.topic_id)
+        if topic is None or move_report.partition >= len(topic.partitions):
             continue
-        partition = topic.partitions[group.partition]
+        partition = topic.partitions[move_report.partition]
         desired_replica_ids = tuple(sorted(replica.replica_id for replica in partition.replicas))
         if (
             partition.moving
-            and group.version == partition.version
-            and group.replica_ids == desired_replica_ids
+            and move_report.version == partition.version
+            and move_report.replica_ids == desired_replica_ids
         ):
-            settled_partitions[(group.topic_id, group.partition)] = None
+            settled_partitions[(move_report.topic_id, move_report.partition)] = None
     return CommandDecision(
         (PartitionsSettled(tuple(settled_partitions)),) if settled_partitions else (), None
     )
@@ -197,17 +206,19 @@ def _check_assigned_nodes(
     dead_node_ids: Collection[NodeId],
     force: bool,
 ) -> None:
-    nodes = assignment.node_ids
-    if not 1 <= len(nodes) <= REPLICATION_FACTOR_MAX or len(dict.fromkeys(nodes)) != len(nodes):
+    assigned_node_ids = assignment.node_ids
+    if not 1 <= len(assigned_node_ids) <= REPLICATION_FACTOR_MAX or len(
+        dict.fromkeys(assigned_node_ids)
+    ) != len(assigned_node_ids):
         raise _invalid_assignment_error(
             assignment,
-            f"is assigned to nodes {_format_node_ids(nodes)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
+            f"is assigned to nodes {_format_node_ids(assigned_node_ids)}: 1 to {REPLICATION_FACTOR_MAX} different ones are"
             " needed",
         )
     current_node_ids = dict.fromkeys(
         replica.node_id for replica in (*partition.replicas, *partition.leaving)
     )
-    for node_id in nodes:
+    for node_id in assigned_node_ids:
         node = find_node(state, node_id)
         if node_id in current_node_ids:
             continue
@@ -220,15 +231,18 @@ def _check_assigned_nodes(
                 assignment, f"cannot move to node {node_id}, which is drained or in maintenance"
             )
     description = f"the replicas of {assignment.topic}/{assignment.partition}"
-    check_distinct_hosts(state, description, nodes, partition.node_ids)
-    if force or sorted(nodes) == sorted(partition.node_ids):
+    check_distinct_hosts(state, description, assigned_node_ids, partition.node_ids)
+    if force or sorted(assigned_node_ids) == sorted(partition.node_ids):
         return
-    for description, members in (("present", partition.node_ids), ("new", nodes)):
-        live_count = sum(node_id not in dead_node_ids for node_id in members)
-        if not is_majority(live_count, len(members)):
+    for description, member_node_ids in (
+        ("present", partition.node_ids),
+        ("new", assigned_node_ids),
+    ):
+        live_count = sum(node_id not in dead_node_ids for node_id in member_node_ids)
+        if not is_majority(live_count, len(member_node_ids)):
             raise _majority_at_risk_error(
                 assignment,
-                f"only {live_count} of its {description} nodes {_format_node_ids(members)} are alive",
+                f"only {live_count} of its {description} nodes {_format_node_ids(member_node_ids)} are alive",
             )
 
 
@@ -242,7 +256,7 @@ def _check_leaving_replica_limit(desired_partition: Partition, assignment: Assig
 
 
 def _replicas_for_nodes(
-    state: MetadataState, partition: Partition, nodes: Collection[NodeId]
+    state: MetadataState, partition: Partition, node_ids: Collection[NodeId]
 ) -> tuple[Replica, ...]:
     """Return the partition's replica on each of the nodes, with a new replica where a node has none.
 
@@ -253,7 +267,7 @@ def _replicas_for_nodes(
         replicas_by_node.setdefault(replica.node_id, replica)
     next_replica_id = partition.next_replica_id
     replicas: list[Replica] = []
-    for node_id in nodes:
+    for node_id in node_ids:
         node_replica = replicas_by_node.get(node_id)
         if node_replica is None:
             node_replica = Replica(
@@ -264,8 +278,8 @@ def _replicas_for_nodes(
     return tuple(replicas)
 
 
-def _format_node_ids(nodes: Collection[NodeId]) -> str:
-    return ", ".join(str(node_id) for node_id in nodes) or "none"
+def _format_node_ids(node_ids: Collection[NodeId]) -> str:
+    return ", ".join(str(node_id) for node_id in node_ids) or "none"
 
 
 def _invalid_assignment_error(assignment: Assignment, problem: str) -> StreamlogError:

@@ -105,7 +105,7 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
             {"node_id": str(command.node_id), "removed": "true"},
         )
     registered_node = state.nodes.get(command.node_id)
-    voter = next(
+    bootstrap_voter = next(
         (
             replica
             for replica in bootstrap_record.membership.voters
@@ -116,8 +116,8 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
     directory_id = (
         registered_node.directory_id
         if registered_node
-        else voter.directory_id
-        if voter
+        else bootstrap_voter.directory_id
+        if bootstrap_voter
         else command.directory_id
     )
     if directory_id != command.directory_id:
@@ -136,8 +136,8 @@ def register_node(state: MetadataState, command: RegisterNode) -> CommandDecisio
         raise StreamlogError(Reason.UNSUPPORTED_VERSION, error_message)
     if registered_node is not None:
         replica_id = registered_node.metadata_replica_id
-    elif voter is not None:
-        replica_id = voter.replica_id
+    elif bootstrap_voter is not None:
+        replica_id = bootstrap_voter.replica_id
     else:
         replica_id = ReplicaId(state.next_metadata_replica_id)
     # A replica assigned to an earlier start is lost too, even if the node has forgotten it.
@@ -207,15 +207,17 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Comma
             f"node {command.replacement} cannot replace a whole host: leave the replacement out, or"
             " drain the host's nodes one at a time",
         )
-    nodes = nodes_of_host(state, node) if command.whole_host else [node]
-    affected_node_ids = [affected_node.node_id for affected_node in nodes]
+    affected_nodes = nodes_of_host(state, node) if command.whole_host else [node]
+    affected_node_ids = [affected_node.node_id for affected_node in affected_nodes]
     records = []
-    for affected_node in nodes:
-        desired_state = (command.condition, command.replacement)
+    for affected_node in affected_nodes:
+        condition_and_replacement = (command.condition, command.replacement)
         should_change = (
             affected_node.condition,
             affected_node.replacement,
-        ) != desired_state and not _must_stay_draining(affected_node, nodes, command)
+        ) != condition_and_replacement and not _must_stay_draining(
+            affected_node, affected_nodes, command
+        )
         # Validating a maintenance asks whether the node may go down now, whatever its condition is.
         if command.condition is NodeCondition.MAINTENANCE and (
             should_change or command.validate_only
@@ -225,7 +227,9 @@ def set_node_condition(state: MetadataState, command: SetNodeCondition) -> Comma
             _check_node_can_drain(state, affected_node, command, affected_node_ids)
         if should_change:
             records.append(
-                NodeConditionSet(affected_node.node_id, *desired_state, command.request_id)
+                NodeConditionSet(
+                    affected_node.node_id, *condition_and_replacement, command.request_id
+                )
             )
     return CommandDecision(() if command.validate_only else tuple(records), node)
 
@@ -251,12 +255,14 @@ def _check_maintenance_is_safe(
         for other_node in state.nodes.values()
         if other_node.condition is NodeCondition.MAINTENANCE
     )
-    unavailable = dict.fromkeys((*affected_node_ids, *command.dead_nodes, *maintenance_node_ids))
-    _check_controller_majority(state, node, command, unavailable)
+    unavailable_node_ids = dict.fromkeys(
+        (*affected_node_ids, *command.dead_nodes, *maintenance_node_ids)
+    )
+    _check_controller_majority(state, node, command, unavailable_node_ids)
     at_risk_partitions = [
         partition
         for partition in state.partitions_on_nodes(node.node_id)
-        if not stays_available_without(partition, unavailable)
+        if not stays_available_without(partition, unavailable_node_ids)
     ]
     moving_partitions = [partition for partition in at_risk_partitions if partition.moving]
     wait_advice = (
@@ -265,7 +271,9 @@ def _check_maintenance_is_safe(
         else ""
     )
     problem = f"would be without a majority while node {node.node_id} is in maintenance"
-    _refuse_if_majority_lost(state, node, at_risk_partitions, problem, unavailable, wait_advice)
+    _refuse_if_majority_lost(
+        state, node, at_risk_partitions, problem, unavailable_node_ids, wait_advice
+    )
 
 
 def _check_controller_majority(
@@ -323,13 +331,15 @@ def _check_node_can_drain(
         if other_node.node_id not in affected_node_ids
         and other_node.condition is not NodeCondition.DRAINING
     )
-    unit = "host" if any(cluster_node.host for cluster_node in state.nodes.values()) else "node"
+    host_or_node = (
+        "host" if any(cluster_node.host for cluster_node in state.nodes.values()) else "node"
+    )
     for partition in state.partitions_on_nodes(node.node_id):
         if len(partition.replicas) > other_host_count:
             raise StreamlogError(
                 Reason.INVALID_REPLICATION_FACTOR,
                 f"{_format_partitions(state, [partition])} has {len(partition.replicas)} replicas, and only"
-                f" {other_host_count} other {unit}s can hold one: add a {unit}, or lower the replication factor",
+                f" {other_host_count} other {host_or_node}s can hold one: add a {host_or_node}, or lower the replication factor",
             )
     if command.force:
         return
@@ -473,14 +483,14 @@ def _backfill_topic_purposes(state: MetadataState) -> Iterator[Record]:
             yield TopicConfigured(topic.topic_id, tuple(sorted(overrides.items())), 0)
 
 
-def _format_node_ids(nodes: Iterable[NodeId]) -> str:
-    return ", ".join(str(node_id) for node_id in sorted(nodes)) or "none"
+def _format_node_ids(node_ids: Iterable[NodeId]) -> str:
+    return ", ".join(str(node_id) for node_id in sorted(node_ids)) or "none"
 
 
 def _format_partitions(state: MetadataState, partitions: list[Partition]) -> str:
-    names = [
+    partition_names = [
         f"{state.topics[partition.topic_id].name}/{partition.number}"
         for partition in partitions[:_LISTED_IN_ERROR_MAX]
     ]
-    unlisted_count = len(partitions) - len(names)
-    return ", ".join(names) + (f" and {unlisted_count} more" if unlisted_count else "")
+    unlisted_count = len(partitions) - len(partition_names)
+    return ", ".join(partition_names) + (f" and {unlisted_count} more" if unlisted_count else "")

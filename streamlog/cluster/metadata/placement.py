@@ -33,12 +33,17 @@ from replication.errors import invariant
 from replication.types import NodeId
 from streamlog.cluster.metadata.ring import PlacementRing
 
-_LEEWAY_REPLICAS: Final = 3
-"""How many more replicas than the others a node may get while they still have time to catch up."""
-_SHUFFLED_FROM_NODES: Final = 6
-"""The cluster size from which ties between nodes are broken by shuffling.
+_REPLICA_IMBALANCE_MAX: Final = 3
+"""The most extra replicas of a new topic that a node may get while its partitions are being placed.
 
-Fewer nodes cannot fall into separate groups of three, so they are simply taken in turn.
+Tolerating this imbalance widens the choice of nodes in a large cluster. The tolerance shrinks to 0
+for the last partitions, so that the other nodes can catch up.
+"""
+_SHUFFLE_TIES_NODE_COUNT_MIN: Final = 6
+"""The number of nodes from which replica placement breaks ties between nodes pseudo-randomly.
+
+A fixed order could split the nodes into groups of three that share no partitions with each other.
+Fewer nodes cannot fall into such groups, so they are simply taken in turn.
 """
 
 
@@ -55,7 +60,9 @@ class PlacementCandidate:
     """The node's replicas of all topics."""
     total_leaders: int = 0
     fallback_tier: int = 0
-    """The fallback tier, normally 0. Higher tiers are used only if lower ones have too few nodes.
+    """How reluctantly the node is given replicas: 0 normally, 1 in maintenance, and 2 if it appears dead.
+
+    Nodes of a higher tier are used only if the lower tiers have too few nodes.
     """
     host: str = ""
 
@@ -77,44 +84,51 @@ class _NodeChooser:
     """Chooses the replica nodes for one new partition at a time, and tracks the load on each node."""
 
     def __init__(self, loads: dict[NodeId, _NodeTopicLoad]) -> None:
-        self._loads = loads
-        nodes = [load.candidate for load in loads.values()]
-        self._ring = PlacementRing(nodes, {node.node_id: node.fallback_tier for node in nodes})
-        self._shuffle_seed = sum(node.total_replicas for node in nodes)
-        self._shuffles_ties = len(nodes) >= _SHUFFLED_FROM_NODES
+        self._loads_by_node = loads
+        candidates = [load.candidate for load in loads.values()]
+        self._ring = PlacementRing(
+            candidates, {node.node_id: node.fallback_tier for node in candidates}
+        )
+        self._shuffle_seed = sum(node.total_replicas for node in candidates)
+        self._shuffles_ties = len(candidates) >= _SHUFFLE_TIES_NODE_COUNT_MIN
         self._counts_load_of_other_topics = True
         self._equal_load_threshold = 0
         """Nodes with up to this many replicas of the topic count as equally loaded."""
         self._node_count_by_rack: Counter[str] = Counter()
         self._topic_replicas_by_rack: Counter[str] = Counter()
         self._total_replicas_by_rack: Counter[str] = Counter()
-        first_tier = min(node.fallback_tier for node in nodes)
-        for node in nodes:
-            if node.fallback_tier == first_tier:
+        lowest_fallback_tier = min(node.fallback_tier for node in candidates)
+        for node in candidates:
+            if node.fallback_tier == lowest_fallback_tier:
                 self._node_count_by_rack[node.rack] += 1
                 self._topic_replicas_by_rack[node.rack] += node.topic_replicas
                 self._total_replicas_by_rack[node.rack] += node.total_replicas
         self._load_heap = sorted(map(self._heap_entry, self._ring.next_replica_candidates(())))
 
-    def choose_nodes(self, count: int, partitions_left: int) -> list[NodeId]:
-        """Return `count` nodes for the next partition."""
-        self._shuffle_seed += count
+    def choose_nodes(self, replica_count: int, partitions_left: int) -> list[NodeId]:
+        """Choose `replica_count` nodes for the replicas of the next partition, and add those replicas to their loads.
+
+        `partitions_left` is the number of partitions that remain to be placed, including this one.
+        """
+        self._shuffle_seed += replica_count
         # Other topics only decide who gets the remainder. Before that, they would bring the same
         # nodes together in every round.
-        rounds_left = (partitions_left - 1) * count // len(self._loads)
+        rounds_left = (partitions_left - 1) * replica_count // len(self._loads_by_node)
         self._counts_load_of_other_topics = not (rounds_left and self._shuffles_ties)
         first_node_id = self._least_loaded_node()
         if not self._ring.are_all_nodes_near:
             # An exact balance in every round would leave a node little choice among its partners.
-            self._equal_load_threshold = self._loads[first_node_id].replicas + min(
-                rounds_left // 4, _LEEWAY_REPLICAS
+            self._equal_load_threshold = self._loads_by_node[first_node_id].replicas + min(
+                rounds_left // 4, _REPLICA_IMBALANCE_MAX
             )
-        nodes = self._ring.complete_replica_set(first_node_id, count, self._rank_node)
-        for node_id in nodes:
-            load = self._loads[node_id]
+        replica_node_ids = self._ring.complete_replica_set(
+            first_node_id, replica_count, self._rank_node
+        )
+        for node_id in replica_node_ids:
+            load = self._loads_by_node[node_id]
             load.replicas += 1
             self._topic_replicas_by_rack[load.candidate.rack] += 1
-        return nodes
+        return replica_node_ids
 
     def _least_loaded_node(self) -> NodeId:
         if self._ring.are_all_nodes_near:
@@ -124,28 +138,28 @@ class _NodeChooser:
         return heap_entry[-1]
 
     def _heap_entry(self, node_id: NodeId) -> tuple[int, int, NodeId]:
-        load = self._loads[node_id]
+        load = self._loads_by_node[node_id]
         return (load.replicas, load.candidate.total_replicas, node_id)
 
     def _rank_node(self, node_id: NodeId) -> tuple[float | str, ...]:
-        load = self._loads[node_id]
-        has_partners = load.replicas or load.candidate.total_replicas
+        load = self._loads_by_node[node_id]
+        has_replicas = load.replicas or load.candidate.total_replicas
         rank = (
             max(load.replicas, self._equal_load_threshold),
             load.candidate.total_replicas if self._counts_load_of_other_topics else 0,
             _shuffle_key(node_id, self._shuffle_seed)
-            if self._shuffles_ties and has_partners
+            if self._shuffles_ties and has_replicas
             else node_id,
         )
         if not self._ring.are_all_nodes_near:
             return rank
         rack = load.candidate.rack
-        size = self._node_count_by_rack[rack] or 1
+        rack_node_count = self._node_count_by_rack[rack] or 1
         if self._shuffles_ties:
-            return (self._topic_replicas_by_rack[rack] / size, *rank)
+            return (self._topic_replicas_by_rack[rack] / rack_node_count, *rank)
         return (
-            self._topic_replicas_by_rack[rack] / size,
-            self._total_replicas_by_rack[rack] / size,
+            self._topic_replicas_by_rack[rack] / rack_node_count,
+            self._total_replicas_by_rack[rack] / rack_node_count,
             rack,
             *rank,
         )
@@ -182,14 +196,16 @@ def place_partitions(
     replica_sets: list[list[NodeId]] = []
     leaders: list[NodeId] = []
     for remaining_count in range(partition_count, 0, -1):
-        nodes = chooser.choose_nodes(replication_factor, remaining_count)
-        leader = min(nodes, key=lambda node: loads[node].leader_sort_key())
+        replica_node_ids = chooser.choose_nodes(replication_factor, remaining_count)
+        leader = min(replica_node_ids, key=lambda node: loads[node].leader_sort_key())
         loads[leader].leaders += 1
-        replica_sets.append(nodes)
+        replica_sets.append(replica_node_ids)
         leaders.append(leader)
-    best_tier = min(candidate.fallback_tier for candidate in candidates)
+    lowest_fallback_tier = min(candidate.fallback_tier for candidate in candidates)
     eligible_loads = {
-        node: load for node, load in loads.items() if load.candidate.fallback_tier == best_tier
+        node: load
+        for node, load in loads.items()
+        if load.candidate.fallback_tier == lowest_fallback_tier
     }
     _balance_leaders(replica_sets, leaders, eligible_loads)
     return tuple(
@@ -236,15 +252,15 @@ def _shed_one_leadership(
     If the two nodes share no suitable partition, each node on the shortest path between them takes one
     leadership and passes on another. Return False if there is no such path.
     """
-    arrival_partitions: dict[NodeId, int] = {}
-    queue = deque([start_node])
-    while queue:
-        node = queue.popleft()
+    partition_to_take_by_node: dict[NodeId, int] = {}
+    nodes_to_visit = deque([start_node])
+    while nodes_to_visit:
+        node = nodes_to_visit.popleft()
         if loads[node].leaders <= loads[start_node].leaders - 2:
             loads[start_node].leaders -= 1
             loads[node].leaders += 1
             while node != start_node:
-                partition = arrival_partitions[node]
+                partition = partition_to_take_by_node[node]
                 previous_leader = leaders[partition]
                 partitions_by_leader[previous_leader].remove(partition)
                 partitions_by_leader[node].append(partition)
@@ -256,16 +272,16 @@ def _shed_one_leadership(
                 if (
                     replica_node in loads
                     and replica_node != start_node
-                    and replica_node not in arrival_partitions
+                    and replica_node not in partition_to_take_by_node
                 ):
-                    arrival_partitions[replica_node] = partition
-                    queue.append(replica_node)
+                    partition_to_take_by_node[replica_node] = partition
+                    nodes_to_visit.append(replica_node)
     return False
 
 
-def _rotate_followers(nodes: list[NodeId], step_count: int) -> list[NodeId]:
+def _rotate_followers(follower_node_ids: list[NodeId], step_count: int) -> list[NodeId]:
     """Rotate the followers, so that a dead leader's partitions do not all go to one node."""
-    if not nodes:
-        return nodes
-    split_index = step_count % len(nodes)
-    return nodes[split_index:] + nodes[:split_index]
+    if not follower_node_ids:
+        return follower_node_ids
+    split_index = step_count % len(follower_node_ids)
+    return follower_node_ids[split_index:] + follower_node_ids[:split_index]

@@ -52,7 +52,10 @@ class CreateTopic:
     assignments: tuple[Assignment, ...] = ()
     """The nodes for all partitions, in order. If this is empty, they are placed automatically."""
     user: str = ""
-    """The user whose share of the cluster's limits the topic counts against. Empty without a login."""
+    """The user who creates the topic, or empty without a login.
+
+    The topic counts against this user's share of the cluster's limits on topics and partitions.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,7 +68,7 @@ class AlterTopic:
     validate_only: bool = False
     request_id: int = 0
     only_raise: bool = False
-    """Whether to apply only the overrides that raise a setting's current value."""
+    """Whether to apply only the overrides that increase a setting's current value, and ignore the rest."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -228,15 +231,27 @@ class AlterAccess:
     replace_users: bool = False
     validate_only: bool = False
     only_first: bool = False
-    """Do nothing if access has ever been changed before."""
+    """Whether to do nothing if the cluster's users, ACLs or quotas have ever been changed before.
+
+    This is used to create the first administrator only once.
+    """
     caller: str = ""
-    """A user who must still be able to change access afterwards."""
+    """The user who requests the change, which is refused if it would take away that user's admin rights.
+
+    If this is empty, that check is skipped.
+    """
     caller_roles: tuple[str, ...] = ()
     decoy_key: bytes = field(default=b"", repr=False)
-    """Random bytes that become `MetadataState.decoy_key` if this is the first change."""
+    """Random bytes that become `MetadataState.decoy_key` if users and ACLs were never changed before.
+
+    Nodes derive fake password salts for unknown users from that key.
+    """
     request_id: int = 0
     merge_credentials: bool = False
-    """Keep users' credentials for other mechanisms. A credential with 0 iterations is deleted."""
+    """Whether a user in `put` keeps its stored credentials for the SCRAM mechanisms that it does not list.
+
+    A listed credential with 0 iterations then deletes the stored credential of its mechanism.
+    """
 
 
 Command = (

@@ -37,14 +37,21 @@ from streamlog.cluster.metadata.state import (
 from streamlog.model.internal_topics import MESSAGING_TOPIC, QUEUES_TOPIC
 
 NODES_TRIED_MAX = 4
-"""How many of the fullest and emptiest nodes are tried. This bounds the work if racks prevent balance."""
-PARTNERS_MAX = 10
-"""The most nodes with which one node shares partitions after balancing.
+"""How many of the fullest and of the emptiest nodes balancing tries when it looks for a replica move.
 
-This is more than placement gives a node, so that a small change of the ring copies little data.
+This bounds the work if the racks make a balance impossible.
+"""
+PARTNERS_MAX = 10
+"""The number of other nodes with which a node may share partitions before balancing reduces them.
+
+This is more than the initial placement gives a node, so that a small change of the placement ring
+(the circular order of the nodes) copies little data.
 """
 DRAIN_LOAD_FACTOR_MAX = 1.15
-"""A drain fills the nodes that are nearby in the ring up to this multiple of the average load."""
+"""The multiple of the average replica count up to which a node takes the replicas of a drained node.
+
+If the chosen node has more, the planner tries to move the whole partition to less loaded nodes.
+"""
 _NO_LOAD = NodeLoad(0, 0)
 
 
@@ -131,51 +138,55 @@ class MovePlanner:
             new_node_id = self._best_additional_node(partition, kept_node_ids)
         if new_node_id is None:
             return None
-        nodes = _replace_node(partition.node_ids, leaving_node_id, new_node_id)
+        planned_node_ids = _replace_node(partition.node_ids, leaving_node_id, new_node_id)
         if new_node_id != named_replacement_id and not self._ring.are_all_nodes_near:
-            nodes = self._relocate_if_overloaded(partition, nodes, new_node_id)
-        return self._apply_move_to_loads(PlannedMove(partition, nodes))
+            planned_node_ids = self._relocate_if_overloaded(
+                partition, planned_node_ids, new_node_id
+            )
+        return self._apply_move_to_loads(PlannedMove(partition, planned_node_ids))
 
-    def plan_replica_count(self, partition: Partition, count: int) -> PlannedMove | None:
-        """Plan to grow or shrink a partition to `count` replicas. Return None if nodes are lacking."""
-        nodes = list(partition.node_ids)
-        while len(nodes) > count:
-            nodes.remove(self._best_node_to_remove(partition, nodes))
-        while len(nodes) < count:
-            new_node_id = self._best_additional_node(partition, nodes)
+    def plan_replica_count(self, partition: Partition, replica_count: int) -> PlannedMove | None:
+        """Plan to grow or shrink a partition to `replica_count` replicas. Return None if nodes are lacking."""
+        planned_node_ids = list(partition.node_ids)
+        while len(planned_node_ids) > replica_count:
+            planned_node_ids.remove(self._best_node_to_remove(partition, planned_node_ids))
+        while len(planned_node_ids) < replica_count:
+            new_node_id = self._best_additional_node(partition, planned_node_ids)
             if new_node_id is None:
                 return None
-            nodes.append(new_node_id)
-        return self._apply_move_to_loads(PlannedMove(partition, tuple(nodes)))
+            planned_node_ids.append(new_node_id)
+        return self._apply_move_to_loads(PlannedMove(partition, tuple(planned_node_ids)))
 
-    def plan_balance(self, count: int) -> list[PlannedMove]:
-        """Plan at most `count` moves that spread replicas and preferred leaders evenly over the nodes.
+    def plan_balance(self, max_move_count: int) -> list[PlannedMove]:
+        """Plan at most `max_move_count` moves that spread replicas and preferred leaders evenly over the nodes.
 
         Partitions that are already being moved are skipped.
         """
-        fixes = chain(self._plan_host_separation(), self._plan_moves_to_fewer_peers())
+        priority_moves = chain(self._plan_host_separation(), self._plan_moves_to_fewer_partners())
         return self._plan_moves(
-            count,
+            max_move_count,
             lambda partitions: (
-                next(fixes, None)
+                next(priority_moves, None)
                 or self._plan_one_replica_move()
                 or self._plan_one_leader_move(partitions)
             ),
         )
 
-    def plan_leader_balance(self, count: int) -> list[PlannedMove]:
-        """Plan at most `count` reorderings of replica lists that balance the preferred leaders.
+    def plan_leader_balance(self, max_move_count: int) -> list[PlannedMove]:
+        """Plan at most `max_move_count` reorderings of replica lists that balance the preferred leaders.
 
         Moving partitions are skipped.
         """
         # Avoid scanning all partitions when the leaders are already balanced.
-        leaders = [load.leaders for load in self._loads_by_node.values()]
-        if max(leaders, default=0) - min(leaders, default=0) < 2:
+        leader_counts = [load.leaders for load in self._loads_by_node.values()]
+        if max(leader_counts, default=0) - min(leader_counts, default=0) < 2:
             return []
-        return self._plan_moves(count, self._plan_one_leader_move)
+        return self._plan_moves(max_move_count, self._plan_one_leader_move)
 
     def _plan_moves(
-        self, count: int, choose: Callable[[Collection[Partition]], PlannedMove | None]
+        self,
+        max_move_count: int,
+        choose_next_move: Callable[[Collection[Partition]], PlannedMove | None],
     ) -> list[PlannedMove]:
         partitions_by_group = {
             partition.group_id: partition for partition in self._partitions_not_moving()
@@ -183,8 +194,8 @@ class MovePlanner:
         for partition in partitions_by_group.values():
             self._index_partition_by_node(partition)
         moves: dict[int, PlannedMove] = {}
-        while len(moves) < count:
-            move = choose(partitions_by_group.values())
+        while len(moves) < max_move_count:
+            move = choose_next_move(partitions_by_group.values())
             if move is None:
                 break
             group_id = move.partition.group_id
@@ -231,22 +242,23 @@ class MovePlanner:
         )
 
     def _relocate_if_overloaded(
-        self, partition: Partition, nodes: tuple[NodeId, ...], new_node_id: NodeId
+        self, partition: Partition, planned_node_ids: tuple[NodeId, ...], new_node_id: NodeId
     ) -> tuple[NodeId, ...]:
-        """Return `nodes` as the partition's planned replica nodes, or else a set of less loaded nodes.
+        """Return `planned_node_ids` as the partition's planned replica nodes, or else a set of less loaded nodes.
 
-        Another set is tried if the newly `new_node_id` node is overloaded, or if the nodes are too far apart in
-        the placement ring.
+        `new_node_id` is the node in `planned_node_ids` that replaces a drained one. Another set is tried if that node
+        is overloaded, or if `planned_node_ids` are too far apart in the placement ring.
         """
-        average_load = sum(load.replicas for load in self._loads_by_node.values()) / len(
-            self._nodes_in_service
-        )
+        average_load = sum(
+            new_node_replica_count.replicas
+            for new_node_replica_count in self._loads_by_node.values()
+        ) / len(self._nodes_in_service)
         load = self._loads_by_node[new_node_id].replicas
         if (
             load <= average_load * DRAIN_LOAD_FACTOR_MAX
-            and self._ring.distance_over_limit(nodes) <= REPLICA_DISTANCE_MAX
+            and self._ring.distance_over_limit(planned_node_ids) <= REPLICA_DISTANCE_MAX
         ):
-            return nodes
+            return planned_node_ids
         for light_node_id in self._least_loaded_nodes(new_node_id):
             alternative_nodes = self._choose_replica_nodes_near(partition, light_node_id)
             added_node_loads = [
@@ -257,9 +269,9 @@ class MovePlanner:
             has_room = bool(added_node_loads) and max(added_node_loads) < max(
                 load, average_load * DRAIN_LOAD_FACTOR_MAX
             )
-            if has_room and self._is_placement_no_worse(alternative_nodes, nodes):
+            if has_room and self._is_placement_no_worse(alternative_nodes, planned_node_ids):
                 return alternative_nodes
-        return nodes
+        return planned_node_ids
 
     def _least_loaded_nodes(self, heavy_node_id: NodeId) -> list[NodeId]:
         """Return the least loaded nodes of the cluster, then of the rack and host of node `heavy_node_id`."""
@@ -299,12 +311,15 @@ class MovePlanner:
                 node_id,
             )
 
-        nodes = self._ring.complete_replica_set(first_node_id, len(current_node_ids), rank)
-        if len(nodes) < len(current_node_ids):
+        chosen_node_ids = self._ring.complete_replica_set(
+            first_node_id, len(current_node_ids), rank
+        )
+        if len(chosen_node_ids) < len(current_node_ids):
             return current_node_ids
-        added_node_ids = (node_id for node_id in nodes if node_id not in current_node_ids)
+        added_node_ids = (node_id for node_id in chosen_node_ids if node_id not in current_node_ids)
         return tuple(
-            node_id if node_id in nodes else next(added_node_ids) for node_id in current_node_ids
+            node_id if node_id in chosen_node_ids else next(added_node_ids)
+            for node_id in current_node_ids
         )
 
     def _plan_host_separation(self) -> Iterator[PlannedMove]:
@@ -312,21 +327,21 @@ class MovePlanner:
         if host_count(self._state.nodes.values()) == len(self._state.nodes):
             return
         for partition in self._partitions_not_moving():
-            nodes = partition.node_ids
-            if self._are_on_distinct_hosts(nodes):
+            planned_node_ids = partition.node_ids
+            if self._are_on_distinct_hosts(planned_node_ids):
                 continue
             for node_id in reversed(partition.node_ids):
                 kept_node_ids = [
-                    other_node_id for other_node_id in nodes if other_node_id != node_id
+                    other_node_id for other_node_id in planned_node_ids if other_node_id != node_id
                 ]
                 if self._shares_host(node_id, kept_node_ids) and (
                     new_node_id := self._best_additional_node(partition, kept_node_ids)
                 ):
-                    nodes = _replace_node(nodes, node_id, new_node_id)
-            if nodes != partition.node_ids:
-                yield self._apply_move_to_loads(PlannedMove(partition, nodes))
+                    planned_node_ids = _replace_node(planned_node_ids, node_id, new_node_id)
+            if planned_node_ids != partition.node_ids:
+                yield self._apply_move_to_loads(PlannedMove(partition, planned_node_ids))
 
-    def _plan_moves_to_fewer_peers(self) -> Iterator[PlannedMove]:
+    def _plan_moves_to_fewer_partners(self) -> Iterator[PlannedMove]:
         """Yield moves that relieve nodes that share partitions with too many other nodes.
 
         Each move puts a partition's replicas on nodes that are closer together in the placement ring.
@@ -351,41 +366,51 @@ class MovePlanner:
             if not (excess_distance and has_too_many_partners and can_move):
                 continue
             for partition in partitions:
-                options = [
+                candidate_replica_sets = [
                     self._choose_replica_nodes_near(partition, first_node_id, keep=True)
                     for first_node_id in nodes
                 ]
-                best_nodes = min((len({*option, *nodes}), option) for option in options)[1]
+                best_nodes = min(
+                    (len({*replica_set, *nodes}), replica_set)
+                    for replica_set in candidate_replica_sets
+                )[1]
                 if self._ring.distance_over_limit(
                     best_nodes
                 ) == excess_distance or not self._is_placement_no_worse(best_nodes, nodes):
                     break
                 yield self._apply_move_to_loads(PlannedMove(partition, best_nodes))
 
-    def _best_node_to_remove(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
+    def _best_node_to_remove(
+        self, partition: Partition, replica_node_ids: Sequence[NodeId]
+    ) -> NodeId:
         """Return the best node to remove from a partition.
 
         Nodes that are out of service go first, and then nodes that share a host. After that the
         preferred leader is spared, and the choice is by most used rack, then by highest load.
         """
         topic_loads = self._topic_loads(partition.topic_id)
-        node_counts_by_rack = self._count_nodes_by_rack(nodes)
+        node_counts_by_rack = self._count_nodes_by_rack(replica_node_ids)
 
         def rank(node_id: NodeId) -> tuple[bool, bool, bool, int, int, int, int]:
             node = self._state.nodes.get(node_id)
             return (
                 node_id not in self._nodes_in_service,
                 self._shares_host(
-                    node_id, [other_node_id for other_node_id in nodes if other_node_id != node_id]
+                    node_id,
+                    [
+                        other_node_id
+                        for other_node_id in replica_node_ids
+                        if other_node_id != node_id
+                    ],
                 ),
-                node_id != nodes[0],
+                node_id != replica_node_ids[0],
                 node_counts_by_rack[node.rack if node else ""],
                 topic_loads.get(node_id, _NO_LOAD).replicas,
                 self._loads_by_node.get(node_id, _NO_LOAD).replicas,
                 node_id,
             )
 
-        return max(nodes, key=rank)
+        return max(replica_node_ids, key=rank)
 
     def _plan_one_replica_move(self) -> PlannedMove | None:
         """Plan to move a replica from a heavily loaded node to one with at least two fewer replicas."""
@@ -416,12 +441,12 @@ class MovePlanner:
 
         def rank(partition: Partition) -> tuple[int, bool, int]:
             topic_loads = self._topic_loads(partition.topic_id)
-            surplus = (
+            topic_replica_difference = (
                 topic_loads.get(heavy_node_id, _NO_LOAD).replicas
                 - topic_loads.get(light_node_id, _NO_LOAD).replicas
             )
             return (
-                -surplus,
+                -topic_replica_difference,
                 (partition.preferred_leader == heavy_node_id) is not should_move_leader,
                 partition.group_id,
             )
@@ -456,19 +481,19 @@ class MovePlanner:
         }.items():
             new_node_ids = self._choose_replica_nodes_near(partition, light_node_id)
             # A positive gain lowers the sum of the squared loads, so balancing comes to an end.
-            gain = sum(
+            balance_gain = sum(
                 self._loads_by_node[node_id].replicas - 1
                 for node_id in old_node_ids
                 if node_id not in new_node_ids
             )
-            gain -= sum(
+            balance_gain -= sum(
                 self._loads_by_node[node_id].replicas
                 for node_id in new_node_ids
                 if node_id not in old_node_ids
             )
-            if gain > best_gain and self._is_placement_no_worse(new_node_ids, old_node_ids):
+            if balance_gain > best_gain and self._is_placement_no_worse(new_node_ids, old_node_ids):
                 best_move = PlannedMove(partition, new_node_ids)
-                best_gain = gain
+                best_gain = balance_gain
         return best_move
 
     def _plan_one_leader_move(self, partitions: Collection[Partition]) -> PlannedMove | None:

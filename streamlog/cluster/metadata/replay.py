@@ -1,6 +1,6 @@
-"""Applies records to the metadata state.
+"""Applies the committed records of the metadata log to a `MetadataState`.
 
-Invariant: replay is total. It accepts any record that was ever decided, in any state.
+Invariant: applying a record never fails. Any record that was ever decided is accepted in any state.
 """
 
 from __future__ import annotations
@@ -208,16 +208,16 @@ def _apply_record(state: MetadataState, record: Record, offset: Position) -> Met
 def _remember_request_id(state: MetadataState, request_id: int) -> MetadataState:
     if request_id == 0:
         return state
-    recent = (*state.recent_requests, request_id)[-RECENT_REQUESTS_MAX:]
-    return replace(state, recent_requests=recent)
+    recent_request_ids = (*state.recent_requests, request_id)[-RECENT_REQUESTS_MAX:]
+    return replace(state, recent_requests=recent_request_ids)
 
 
 def _apply_access_change(state: MetadataState, record: AccessChanged) -> MetadataState:
-    access = dict(state.access)
+    access_entries = dict(state.access)
     for entry in record.removed:
-        access.pop(entry.key, None)
-    access.update((entry.key, entry) for entry in record.added)
-    return replace(state, access=access, decoy_key=state.decoy_key or record.decoy_key)
+        access_entries.pop(entry.key, None)
+    access_entries.update((entry.key, entry) for entry in record.added)
+    return replace(state, access=access_entries, decoy_key=state.decoy_key or record.decoy_key)
 
 
 # Nodes.
@@ -307,13 +307,13 @@ def reassigned_partition(
 
 
 def _apply_reassignment(
-    state: MetadataState, record: Reassignment, offset: Position
+    state: MetadataState, reassignment: Reassignment, offset: Position
 ) -> MetadataState:
-    partition = _find_partition(state, record.topic_id, record.partition)
+    partition = _find_partition(state, reassignment.topic_id, reassignment.partition)
     if partition is None:
         return state
     return _with_partitions_replaced(
-        state, [reassigned_partition(partition, record.replicas, offset)]
+        state, [reassigned_partition(partition, reassignment.replicas, offset)]
     )
 
 
@@ -340,11 +340,11 @@ def _apply_finished_moves(
     )
 
 
-def _find_partition(state: MetadataState, topic_id: int, number: int) -> Partition | None:
+def _find_partition(state: MetadataState, topic_id: int, partition_number: int) -> Partition | None:
     topic = state.topics.get(topic_id)
-    if topic is None or number >= len(topic.partitions):
+    if topic is None or partition_number >= len(topic.partitions):
         return None
-    return topic.partitions[number]
+    return topic.partitions[partition_number]
 
 
 def _with_partitions_replaced(
@@ -397,9 +397,9 @@ def _apply_topic_deletion(state: MetadataState, topic_id: int) -> MetadataState:
     topic = state.topics.get(topic_id)
     if topic is None:
         return state
-    topics, by_name = _mutable_topic_tables(state)
+    topics, topics_by_name = _mutable_topic_tables(state)
     del topics[topic_id]
-    del by_name[topic.name]
+    del topics_by_name[topic.name]
     return replace(
         state,
         partition_count=state.partition_count - len(topic.partitions),

@@ -20,7 +20,10 @@ from typing import Final, Protocol
 from replication.types import NodeId
 
 REPLICA_DISTANCE_MAX: Final = 4
-"""How many positions apart in the ring the replicas of one partition may be."""
+"""The largest distance between two nodes that share a partition, in places of the placement ring.
+
+The ring is a circular order of all nodes.
+"""
 
 
 class NodeLocation(Protocol):
@@ -68,8 +71,8 @@ class PlacementRing:
         self._fallback_tier_by_node = tiers
         self._nodes_by_tier_and_rack: dict[tuple[int, str], list[NodeId]] = {}
         for node_id in sorted(tiers):
-            key = (tiers[node_id], self._rack_by_node[node_id])
-            self._nodes_by_tier_and_rack.setdefault(key, []).append(node_id)
+            tier_and_rack = (tiers[node_id], self._rack_by_node[node_id])
+            self._nodes_by_tier_and_rack.setdefault(tier_and_rack, []).append(node_id)
         self._replica_candidates_cache: dict[tuple[NodeId, ...], list[NodeId]] = {}
         self.are_all_nodes_near = len(sorted_members) <= 2 * REPLICA_DISTANCE_MAX + 1
         """Whether the ring is so small that any two nodes are near enough to share a partition."""
@@ -88,13 +91,19 @@ class PlacementRing:
             for node_id in nodes
             if node_id in self._position_by_node
         ]
-        gaps = (
+        ring_distances = (
             abs(first_position - second_position)
             for first_position, second_position in combinations(positions, 2)
         )
         return (
             max(
-                [REPLICA_DISTANCE_MAX, *(min(gap, len(self._nodes_in_order) - gap) for gap in gaps)]
+                [
+                    REPLICA_DISTANCE_MAX,
+                    *(
+                        min(ring_distance, len(self._nodes_in_order) - ring_distance)
+                        for ring_distance in ring_distances
+                    ),
+                ]
             )
             - REPLICA_DISTANCE_MAX
         )
@@ -105,10 +114,10 @@ class PlacementRing:
         Candidates are on other hosts than `replica_nodes`. The best have the lowest fallback tier, then the rack
         with the fewest of the partition's replicas, and then the smallest `distance_over_limit`.
         """
-        key = tuple(sorted(replica_nodes))
-        if key not in self._replica_candidates_cache:
-            self._replica_candidates_cache[key] = self._find_replica_candidates(key)
-        return self._replica_candidates_cache[key]
+        cache_key = tuple(sorted(replica_nodes))
+        if cache_key not in self._replica_candidates_cache:
+            self._replica_candidates_cache[cache_key] = self._find_replica_candidates(cache_key)
+        return self._replica_candidates_cache[cache_key]
 
     def complete_replica_set(
         self,
@@ -127,33 +136,38 @@ class PlacementRing:
         return nodes
 
     def _find_replica_candidates(self, replica_nodes: Sequence[NodeId]) -> list[NodeId]:
-        racks = [self._rack_by_node.get(node_id, "") for node_id in replica_nodes]
-        hosts = [self.host_of(node_id) for node_id in replica_nodes]
+        used_racks = [self._rack_by_node.get(node_id, "") for node_id in replica_nodes]
+        used_hosts = [self.host_of(node_id) for node_id in replica_nodes]
 
         def is_free(node_id: NodeId) -> bool:
-            return node_id in self._fallback_tier_by_node and self.host_of(node_id) not in hosts
+            return (
+                node_id in self._fallback_tier_by_node and self.host_of(node_id) not in used_hosts
+            )
 
-        costs = [
-            (tier, racks.count(rack))
+        tier_and_rack_costs = [
+            (tier, used_racks.count(rack))
             for (tier, rack), nodes in self._nodes_by_tier_and_rack.items()
             if any(map(is_free, nodes))
         ]
-        if not costs:
+        if not tier_and_rack_costs:
             return []
-        lowest_cost = min(costs)
+        lowest_cost = min(tier_and_rack_costs)
 
         def excess_distance_by_candidate(nodes: Iterable[NodeId]) -> dict[NodeId, int]:
             return {
                 node_id: self.distance_over_limit((*replica_nodes, node_id))
                 for node_id in filter(is_free, nodes)
-                if (self._fallback_tier_by_node[node_id], racks.count(self._rack_by_node[node_id]))
+                if (
+                    self._fallback_tier_by_node[node_id],
+                    used_racks.count(self._rack_by_node[node_id]),
+                )
                 == lowest_cost
             }
 
         # Widen the search only until no node outside of it could be a better choice.
         ring_size = len(self._nodes_in_order)
         radius = REPLICA_DISTANCE_MAX
-        centre = next(
+        centre_position = next(
             (
                 self._position_by_node[node_id]
                 for node_id in replica_nodes
@@ -161,33 +175,40 @@ class PlacementRing:
             ),
             None,
         )
-        while centre is not None and 2 * radius < ring_size:
-            positions = range(centre - radius, centre + radius + 1)
-            overreach_by_node = excess_distance_by_candidate(
+        while centre_position is not None and 2 * radius < ring_size:
+            positions = range(centre_position - radius, centre_position + radius + 1)
+            excess_distance_by_node = excess_distance_by_candidate(
                 self._nodes_in_order[position % ring_size] for position in positions
             )
             if (
-                overreach_by_node
-                and REPLICA_DISTANCE_MAX + min(overreach_by_node.values()) <= radius
+                excess_distance_by_node
+                and REPLICA_DISTANCE_MAX + min(excess_distance_by_node.values()) <= radius
             ):
                 break
             radius *= 2
         else:
-            overreach_by_node = excess_distance_by_candidate(self._nodes_in_order)
-        min_overreach = min(overreach_by_node.values())
+            excess_distance_by_node = excess_distance_by_candidate(self._nodes_in_order)
+        min_excess_distance = min(excess_distance_by_node.values())
         return [
             node_id
-            for node_id, overreach in overreach_by_node.items()
-            if overreach == min_overreach
+            for node_id, excess_distance in excess_distance_by_node.items()
+            if excess_distance == min_excess_distance
         ]
 
 
 def _alternate_racks_and_hosts(nodes: Sequence[NodeLocation]) -> list[NodeLocation]:
     """Order the nodes so that those of one rack, or of one host, are as far apart as possible."""
-    racks: dict[str, dict[str | NodeId, list[NodeLocation]]] = {}
+    nodes_by_rack_and_host: dict[str, dict[str | NodeId, list[NodeLocation]]] = {}
     for node in nodes:
-        racks.setdefault(node.rack, {}).setdefault(node.host or node.node_id, []).append(node)
-    return _interleave([_interleave(list(racks[name].values())) for name in sorted(racks)])
+        nodes_by_rack_and_host.setdefault(node.rack, {}).setdefault(
+            node.host or node.node_id, []
+        ).append(node)
+    return _interleave(
+        [
+            _interleave(list(nodes_by_rack_and_host[rack].values()))
+            for rack in sorted(nodes_by_rack_and_host)
+        ]
+    )
 
 
 def _interleave(node_lists: Sequence[Sequence[NodeLocation]]) -> list[NodeLocation]:

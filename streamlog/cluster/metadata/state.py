@@ -27,7 +27,10 @@ from streamlog.model.purposes import infer_purpose
 from streamlog.model.settings.topic import TopicConfig
 
 RECENT_REQUESTS_MAX = 1_024
-"""How many request ids are remembered. Retries come within seconds, before this many changes."""
+"""How many ids of executed requests the metadata remembers, to recognise retries.
+
+A retry comes within seconds, which is before this many further changes are made.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -102,15 +105,21 @@ class Partition:
     replicas: tuple[Replica, ...]
     """The desired replicas. The first is the preferred leader."""
     placed_offsets: tuple[Position, ...]
-    """The metadata offset at which each replica was placed, for `replicas` followed by `leaving`."""
+    """For each replica, the offset of the metadata record that assigned it to its node.
+
+    The order is that of `replicas` followed by `leaving`.
+    """
     next_replica_id: int
     version: int = 0
     """The number of changes to the set of `replicas`. The Raft group's memberships carry this version."""
     moving: bool = False
     leaving: tuple[Replica, ...] = ()
-    """Former replicas, which are kept until the move is settled."""
+    """The replicas that are no longer assigned, but are kept until the partition's move has finished."""
     never_settled: bool = True
-    """Whether no move of the partition has completed yet. Its replicas may then have no log to copy."""
+    """Whether no move of the partition has ever finished.
+
+    Until one has, the partition's replicas may have no log yet from which another replica could copy.
+    """
 
     @property
     def preferred_leader(self) -> NodeId:
@@ -202,7 +211,7 @@ class Topic:
     overrides: tuple[tuple[str, str], ...]
     """The overridden settings by key, including those that this release does not know."""
     routing_epoch: int
-    """Counts the changes of the number of partitions, from 1."""
+    """The version of the topic's partition count, which starts at 1 and rises when partitions are added."""
     request_id: int
     """The id of the request that created the topic, by which a retry is recognised."""
     creator: str = ""
@@ -258,8 +267,9 @@ class MetadataState:
     access: Mapping[str, AccessEntry] = field(default_factory=dict)
     """Users, API keys, members of roles, ACLs and quotas, by their keys."""
     decoy_key: bytes = field(default=b"", repr=False)
-    """The key from which all nodes derive the same salt for an unknown user. It is empty if
-    `access` was never changed.
+    """The secret from which every node derives the same fake password salt for a user that does not exist.
+
+    It is empty if users, ACLs and quotas (`access`) were never changed.
     """
 
     def purpose_of(self, topic: Topic) -> str:
@@ -267,8 +277,10 @@ class MetadataState:
 
         Below the cluster version that stores that setting, it is inferred from the name and settings.
         """
-        is_set = self.cluster_version >= VERSION_WITH_TOPIC_PURPOSES
-        return topic.config.purpose if is_set else infer_purpose(topic.name, topic.config)
+        is_purpose_stored = self.cluster_version >= VERSION_WITH_TOPIC_PURPOSES
+        return (
+            topic.config.purpose if is_purpose_stored else infer_purpose(topic.name, topic.config)
+        )
 
     @property
     def newest_supported_version(self) -> int:

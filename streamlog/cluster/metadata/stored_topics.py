@@ -36,12 +36,14 @@ def topic_from_proto(message: pb.TopicSnapshot) -> Topic:
     )
 
 
-def partition_from_proto(topic_id: int, number: int, message: pb.PartitionPlacement) -> Partition:
+def partition_from_proto(
+    topic_id: int, partition_number: int, message: pb.PartitionPlacement
+) -> Partition:
     """Convert a message to the partition with this topic id and number."""
     replicas = tuple(map(replica_from_proto, message.replicas))
     return Partition(
         topic_id,
-        number,
+        partition_number,
         GroupId(message.group_id),
         replicas,
         # Earlier versions wrote one offset for all.

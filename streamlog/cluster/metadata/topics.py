@@ -173,9 +173,10 @@ def delete_topic(state: MetadataState, command: DeleteTopic) -> CommandDecision[
 
 
 def _check_room_for_topic(state: MetadataState, user: str) -> None:
-    """Raise INVALID_REQUEST if the cluster's topic limit is reached and the user has no reserve left.
+    """Raise INVALID_REQUEST if the cluster has too many topics for this user to create another.
 
-    `streamlog.model.shares` explains the reserve.
+    Beyond `TOPICS_MAX`, only users who have created few topics may add more. `streamlog.model.shares`
+    explains that reserve.
     """
     if (topic_count := len(state.topics)) < TOPICS_MAX:
         return
@@ -256,7 +257,7 @@ def _check_enough_nodes(
     if is_majority(min(live_host_count, replication_factor), replication_factor):
         return
     max_replication_factor = max(0, min(2 * live_host_count - 1, eligible_host_count))
-    unit = "hosts" if eligible_host_count < len(eligible_nodes) else "nodes"
+    hosts_or_nodes = "hosts" if eligible_host_count < len(eligible_nodes) else "nodes"
     lower_factor_advice = ""
     if max_replication_factor:
         lower_factor_advice = f", or take {max_replication_factor}" + (
@@ -264,7 +265,7 @@ def _check_enough_nodes(
         )
     raise StreamlogError(
         Reason.INVALID_REPLICATION_FACTOR,
-        f"replication factor {replication_factor} needs {replication_factor // 2 + 1} live {unit},"
+        f"replication factor {replication_factor} needs {replication_factor // 2 + 1} live {hosts_or_nodes},"
         f" a majority, and {live_host_count} of {eligible_host_count} live: bring nodes back{lower_factor_advice}",
         {
             "value": str(replication_factor),
@@ -308,12 +309,12 @@ def _place_new_partitions(
         )
     for index, replica_nodes in enumerate(nodes_per_partition):
         replicas: list[Replica] = []
-        for position, node_id in enumerate(replica_nodes, start=1):
-            key = (position, node_id)
-            if key not in replica_cache:
+        for replica_id, node_id in enumerate(replica_nodes, start=1):
+            cache_key = (replica_id, node_id)
+            if cache_key not in replica_cache:
                 directory_id = state.nodes[node_id].directory_id
-                replica_cache[key] = Replica(ReplicaId(position), node_id, directory_id)
-            replicas.append(replica_cache[key])
+                replica_cache[cache_key] = Replica(ReplicaId(replica_id), node_id, directory_id)
+            replicas.append(replica_cache[cache_key])
         placements.append(Placed(GroupId(state.next_group_id + index), tuple(replicas)))
     return tuple(placements)
 
@@ -331,11 +332,15 @@ def _validate_assignments(
             f"assignments must name each of the partitions {partition_numbers[0]} to {partition_numbers[-1]}, in order",
         )
     for assignment in assignments:
-        nodes = assignment.node_ids
-        if not len(nodes) == len(set(nodes).intersection(eligible_nodes)) == replication_factor:
+        assigned_node_ids = assignment.node_ids
+        if (
+            not len(assigned_node_ids)
+            == len(set(assigned_node_ids).intersection(eligible_nodes))
+            == replication_factor
+        ):
             raise StreamlogError(
                 Reason.INVALID_REQUEST,
-                f"partition {assignment.partition} is assigned to {list(nodes[:20])}; it needs"
+                f"partition {assignment.partition} is assigned to {list(assigned_node_ids[:20])}; it needs"
                 f" {replication_factor} different nodes of those that are alive and in service: {eligible_nodes}",
             )
     return [assignment.node_ids for assignment in assignments]

@@ -52,9 +52,9 @@ def require_in_range(name: str, value: int, minimum: int, maximum: int) -> int:
     return value
 
 
-def duration_ms(name: str, duration: Proto, least_s: int, most_s: int) -> int:
+def duration_ms(name: str, duration: Proto, minimum_s: int, maximum_s: int) -> int:
     """Convert a protobuf Duration to milliseconds, or raise PubSubError if it is out of range."""
-    require_in_range(f"{name}.seconds", duration.seconds, least_s, most_s)
+    require_in_range(f"{name}.seconds", duration.seconds, minimum_s, maximum_s)
     require_in_range(f"{name}.nanos", duration.nanos, 0, 999_999_999)
     return int(duration.ToMilliseconds())
 
@@ -64,14 +64,16 @@ def check_supported(resource: Proto, supported_fields: Collection[str]) -> None:
 
     An empty protobuf message counts as unset, because some clients send one for an unset field.
     """
-    kind = resource.DESCRIPTOR.name
+    resource_type_name = resource.DESCRIPTOR.name
     for field, value in resource.ListFields():
         if field.name not in supported_fields and (
             not hasattr(value, "ByteSize") or value.ByteSize()
         ):
-            raise unsupported_error(f"{kind}.{field.name}")
+            raise unsupported_error(f"{resource_type_name}.{field.name}")
     if unknown_fields := UnknownFieldSet(resource):
-        raise unsupported_error(f"field number {unknown_fields[0].field_number} of {kind}")
+        raise unsupported_error(
+            f"field number {unknown_fields[0].field_number} of {resource_type_name}"
+        )
 
 
 def paginate_names(names: Iterable[str], request: Proto) -> tuple[list[str], str]:
@@ -81,11 +83,11 @@ def paginate_names(names: Iterable[str], request: Proto) -> tuple[list[str], str
     """
     page_size = require_in_range("page_size", request.page_size, 0, 2**31 - 1)
     page_size = min(page_size or PAGE_SIZE_MAX, PAGE_SIZE_MAX)
-    if (token := request.page_token) and not token.startswith("projects/"):
+    if (page_token := request.page_token) and not page_token.startswith("projects/"):
         raise invalid_argument(
-            f"The page_token {token[:100]!r} is not the next_page_token of a response."
+            f"The page_token {page_token[:100]!r} is not the next_page_token of a response."
         )
-    remaining_names = sorted(name for name in names if name > token)
+    remaining_names = sorted(name for name in names if name > page_token)
     return remaining_names[:page_size], remaining_names[page_size - 1] if len(
         remaining_names
     ) > page_size else ""

@@ -19,9 +19,12 @@ from streamlog.model.shares import SharedLimit
 CACHE_S: Final = 1.0
 CACHED_SUBSCRIPTIONS_MAX: Final = 1_024
 PULLS_MAX: Final = 800
-"""The most pulls and streams of a login. A connection carries 1,000 calls, and acks need some."""
+"""The most concurrent Pull and StreamingPull calls of one login.
+
+The login's connection to the cluster carries 1,000 calls, and some must stay free for acks.
+"""
 PUBLISHING_BYTES_MAX: Final = 64 << 20
-"""The size of the publish requests in progress, which all users of a gateway share."""
+"""The limit on the total size of the publish requests in progress, which all users of a gateway share."""
 DELIVERY_TIMEOUT_MS: Final = 20_000
 
 
@@ -65,7 +68,8 @@ class PubSubCaller:
         self.pull_budget = UserBudget(SharedLimit(PULLS_MAX), user, "pulls and streams per login")
         self.publish_budget = UserBudget(publishing, user, "bytes of publish requests")
         self.windows: dict[PullWindow, str] = {}
-        """The window of each open stream, with the name of its queue."""
+        """The flow control state of each open StreamingPull call, mapped to the name of the queue it reads.
+        """
         self._subscription_cache: dict[str, tuple[float, Proto]] = {}
 
     def queue_name_of(self, subscription: str) -> str:

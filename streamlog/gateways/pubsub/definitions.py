@@ -34,7 +34,10 @@ EXACTLY_ONCE_DEADLINE_S: Final = 60
 BACKOFF_S_MAX: Final = 600
 RETENTION_FIELD: Final = "message_retention_duration"
 CREATION_LABEL: Final = "pubsub.creation"
-"""A random id of the request that created the queue. Queues made in other ways lack it."""
+"""The name of the queue label that holds a random id of the request that created the subscription.
+
+Queues that were not created through the Pub/Sub gateway lack this label.
+"""
 _FIELDS_IN_LABELS: Final = (
     *("filter", "labels", RETENTION_FIELD, "retain_acked_messages"),
     *("expiration_policy", "enable_exactly_once_delivery"),
@@ -63,33 +66,40 @@ def queue_settings_of(
     if "push_config" in fields and subscription.push_config.push_endpoint:
         raise unsupported_error("push subscriptions (push_config)")
     if "ack_deadline_seconds" in fields:
-        seconds = require_in_range(
+        ack_deadline_s = require_in_range(
             "ack_deadline_seconds", subscription.ack_deadline_seconds, 0, DEADLINE_S_MAX
         )
-        if not seconds and subscription.enable_exactly_once_delivery:
-            seconds = EXACTLY_ONCE_DEADLINE_S
-        settings["lease.ms"] = max(seconds, DEADLINE_S_MIN) * 1_000
+        if not ack_deadline_s and subscription.enable_exactly_once_delivery:
+            ack_deadline_s = EXACTLY_ONCE_DEADLINE_S
+        settings["lease.ms"] = max(ack_deadline_s, DEADLINE_S_MIN) * 1_000
     if "enable_message_ordering" in fields:
         settings["order"] = "key" if subscription.enable_message_ordering else "none"
     if "dead_letter_policy" in fields:
-        policy = subscription.dead_letter_policy
-        topic = (
-            names.to_cluster_name("topics", policy.dead_letter_topic) if policy.ByteSize() else ""
+        dead_letter_policy = subscription.dead_letter_policy
+        dead_letter_topic = (
+            names.to_cluster_name("topics", dead_letter_policy.dead_letter_topic)
+            if dead_letter_policy.ByteSize()
+            else ""
         )
-        attempts = require_in_range(
-            "max_delivery_attempts", policy.max_delivery_attempts or 5, 5, 100
+        max_delivery_attempts = require_in_range(
+            "max_delivery_attempts", dead_letter_policy.max_delivery_attempts or 5, 5, 100
         )
-        settings |= {"dead.letter.topic": topic, "max.deliveries": attempts}
+        settings |= {
+            "dead.letter.topic": dead_letter_topic,
+            "max.deliveries": max_delivery_attempts,
+        }
     if "retry_policy" in fields:
-        least_ms = most_ms = 0
+        minimum_backoff_ms = maximum_backoff_ms = 0
         if subscription.HasField("retry_policy"):
-            least_ms = _backoff_ms(subscription.retry_policy, "minimum_backoff", 10)
-            most_ms = _backoff_ms(subscription.retry_policy, "maximum_backoff", BACKOFF_S_MAX)
-        if least_ms > most_ms:
-            raise invalid_argument(
-                f"minimum_backoff ({least_ms} ms) exceeds maximum_backoff ({most_ms} ms)."
+            minimum_backoff_ms = _backoff_ms(subscription.retry_policy, "minimum_backoff", 10)
+            maximum_backoff_ms = _backoff_ms(
+                subscription.retry_policy, "maximum_backoff", BACKOFF_S_MAX
             )
-        settings |= {"backoff.ms": least_ms, "backoff.max.ms": most_ms}
+        if minimum_backoff_ms > maximum_backoff_ms:
+            raise invalid_argument(
+                f"minimum_backoff ({minimum_backoff_ms} ms) exceeds maximum_backoff ({maximum_backoff_ms} ms)."
+            )
+        settings |= {"backoff.ms": minimum_backoff_ms, "backoff.max.ms": maximum_backoff_ms}
     return settings
 
 
@@ -107,11 +117,13 @@ def queue_labels_of(
     Return the labels to set, and the names of the labels to remove.
     """
     try:
-        values = MessageToDict(subscription, preserving_proto_field_name=True)
+        json_values_by_field = MessageToDict(subscription, preserving_proto_field_name=True)
     except (ValueError, Error) as error:
         raise invalid_argument(f"The subscription is invalid: {error}") from None
     labels = {
-        f"pubsub.{field}": values.get(field) for field in _FIELDS_IN_LABELS if field in fields
+        f"pubsub.{field}": json_values_by_field.get(field)
+        for field in _FIELDS_IN_LABELS
+        if field in fields
     }
     labels_to_set = {
         label: json.dumps(value) for label, value in labels.items() if value is not None

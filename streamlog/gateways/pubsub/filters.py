@@ -27,8 +27,8 @@ ALTERNATIVES_MAX: Final = 64
 """The most alternatives in an expanded filter, which is the limit on the bindings of a queue."""
 
 _WORD: Final = re.compile(r"[\w-]+")
-_STRING: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""", re.DOTALL)
-_ESCAPE: Final = re.compile(
+_STRING_PATTERN: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""", re.DOTALL)
+_ESCAPE_PATTERN: Final = re.compile(
     r"\\(?:([xX][0-9a-fA-F]{2}|u[0-9a-fA-F]{4}|U[0-9a-fA-F]{8})|([0-3][0-7]{2})|(.))", re.DOTALL
 )
 _SIMPLE_ESCAPES: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", strict=True))
@@ -50,8 +50,10 @@ def filter_to_bindings(topic: str, text: str) -> list[Binding]:
     Raises:
         ValueError: The filter is invalid or too large. The message is meant for its author.
     """
-    if (size := len(text.encode())) > FILTER_BYTES_MAX:
-        raise ValueError(f"The filter has {size:,} bytes. At most {FILTER_BYTES_MAX} are allowed.")
+    if (size_bytes := len(text.encode())) > FILTER_BYTES_MAX:
+        raise ValueError(
+            f"The filter has {size_bytes:,} bytes. At most {FILTER_BYTES_MAX} are allowed."
+        )
     if not text.strip():
         return [Binding(topic)]
     bindings_per_branch = (
@@ -66,17 +68,19 @@ def filter_to_bindings(topic: str, text: str) -> list[Binding]:
     return bindings
 
 
-def _branch_to_bindings(topic: str, alternative: _FilterBranch) -> Iterator[Binding]:
+def _branch_to_bindings(topic: str, branch: _FilterBranch) -> Iterator[Binding]:
     """Yield the queue bindings that together match one OR branch of a filter.
 
     A binding has only one `any_of` list. The largest group of conditions goes there, and each
     combination from the other groups gets a binding of its own.
     """
-    choices = sorted(alternative.choices, key=len)
-    largest_choice = choices.pop() if choices and len(choices[-1]) > 1 else ()
-    for chosen_conditions in product(*choices):
+    condition_groups = sorted(branch.choices, key=len)
+    largest_group = (
+        condition_groups.pop() if condition_groups and len(condition_groups[-1]) > 1 else ()
+    )
+    for chosen_conditions in product(*condition_groups):
         yield Binding(
-            topic, all_of=chosen_conditions, any_of=largest_choice, none_of=alternative.excluded
+            topic, all_of=chosen_conditions, any_of=largest_group, none_of=branch.excluded
         )
 
 
@@ -156,13 +160,13 @@ class _FilterParser:
     def _parse_condition(self) -> tuple[HeaderCondition, bool]:
         """Parse a condition on one attribute. Return it, with False if it is negated, as by `!=`."""
         if self._accept("hasPrefix"):
-            form = 'the form hasPrefix(attributes.KEY, "PREFIX")'
+            expected_syntax = 'the form hasPrefix(attributes.KEY, "PREFIX")'
             for token in ("(", "attributes", "."):
-                self._expect(token, form)
+                self._expect(token, expected_syntax)
             key = self._parse_key()
-            self._expect(",", form)
+            self._expect(",", expected_syntax)
             prefix = self._parse_string()
-            self._expect(")", form)
+            self._expect(")", expected_syntax)
             return HeaderCondition(key, prefix=prefix), True
         self._expect("attributes", "attributes, hasPrefix, NOT or an opening parenthesis")
         if self._accept(":"):
@@ -184,9 +188,9 @@ class _FilterParser:
         return self._parse_string()
 
     def _parse_string(self) -> str:
-        if not (literal := _STRING.match(self._remaining_text)):
+        if not (literal := _STRING_PATTERN.match(self._remaining_text)):
             raise self._syntax_error('Expected a string between quotes, such as "42".')
-        value = _ESCAPE.sub(self._unescape, literal[0][1:-1])
+        value = _ESCAPE_PATTERN.sub(self._unescape, literal[0][1:-1])
         self._skip(literal[0])
         return value
 
@@ -195,9 +199,9 @@ class _FilterParser:
         if letter in _SIMPLE_ESCAPES:
             return _SIMPLE_ESCAPES[letter]
         if not letter:
-            code = int(octal, 8) if octal else int(hexadecimal[1:], 16)
-            if code < 0xD800 or 0xE000 <= code <= 0x10FFFF:
-                return chr(code)
+            code_point = int(octal, 8) if octal else int(hexadecimal[1:], 16)
+            if code_point < 0xD800 or 0xE000 <= code_point <= 0x10FFFF:
+                return chr(code_point)
         raise self._syntax_error(
             rf"{escape[0]} is not a valid escape, such as \\, \n, \x41 or \u00e9."
         )

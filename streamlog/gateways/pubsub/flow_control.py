@@ -1,7 +1,8 @@
-"""Counts the messages that a stream has delivered and that are still leased.
+"""Implements the flow control of StreamingPull, which limits a call's unacknowledged messages.
 
-Clients acknowledge in separate calls. Those that reach this gateway make room at once. Others reach
-another gateway, and some leases expire, so a full window also asks the queue which leases remain.
+Clients acknowledge in separate calls. An ack that reaches this gateway makes room at once. Other
+acks reach another gateway, and some leases expire, so a call that is at its limit also asks the
+queue which of its leases remain.
 """
 
 from __future__ import annotations
@@ -13,9 +14,12 @@ from math import inf
 from typing import Final
 
 OUTSTANDING_MAX: Final = 10_000
-CHECK_S_MIN: Final = 0.02
-CHECK_S_MAX: Final = 1.0
-"""The longest pause between two lease checks. The pause doubles while checks find no ended lease."""
+LEASE_CHECK_INTERVAL_S_MIN: Final = 0.02
+LEASE_CHECK_INTERVAL_S_MAX: Final = 1.0
+"""The longest pause before a StreamingPull call at its limit asks the queue again for ended leases.
+
+The pause doubles up to this value while those checks find no ended lease.
+"""
 
 
 class PullWindow:
@@ -29,7 +33,7 @@ class PullWindow:
         self._bytes_left = bytes_max if bytes_max > 0 else inf
         self._outstanding_sizes: dict[bytes, int] = {}
         self._room_freed = asyncio.Event()
-        self._lease_check_interval_s = CHECK_S_MIN
+        self._lease_check_interval_s = LEASE_CHECK_INTERVAL_S_MIN
         self._next_lease_check_at_s = 0.0
 
     def add(self, receipt: bytes, size_bytes: int) -> None:
@@ -58,9 +62,9 @@ class PullWindow:
                 } & self._outstanding_sizes.keys()
                 self.remove(ended_receipts)
                 self._lease_check_interval_s = (
-                    CHECK_S_MIN
+                    LEASE_CHECK_INTERVAL_S_MIN
                     if ended_receipts
-                    else min(2 * self._lease_check_interval_s, CHECK_S_MAX)
+                    else min(2 * self._lease_check_interval_s, LEASE_CHECK_INTERVAL_S_MAX)
                 )
                 self._next_lease_check_at_s = loop.time() + self._lease_check_interval_s
                 continue

@@ -26,9 +26,12 @@ from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX, SETTLE_RECEIPTS
 PULL_WAIT_S: Final = 5.0
 """The longest wait for messages in one call. It also bounds the time lost at a frozen node."""
 ACK_IDS_MAX: Final = 20_000
-NAMED_FAILURES_MAX: Final = 60
-"""The most ack ids that fit into the 8 KiB of trailers that clients accept."""
-_ACK_ID: Final = re.compile("[A-Za-z0-9_-]{32}")
+REPORTED_FAILED_ACK_IDS_MAX: Final = 60
+"""The most failed ack ids that an error lists, so that it fits the 8 KiB of trailers of gRPC clients.
+
+If more have failed, the error lists none.
+"""
+_ACK_ID_PATTERN: Final = re.compile("[A-Za-z0-9_-]{32}")
 
 
 async def pull(caller: PubSubCaller, request: Proto, time_left_s: float | None) -> Proto:
@@ -101,10 +104,10 @@ async def modify_deadline(caller: PubSubCaller, request: Proto) -> Proto:
 def check_ack_ids_and_deadlines(ack_ids: Sequence[str], deadlines_s: Sequence[int]) -> None:
     """Raise PubSubError for a malformed ack id or deadline, before any of the request is applied."""
     require_in_range("The number of ack ids", len(ack_ids), 1, ACK_IDS_MAX)
-    for seconds in deadlines_s:
-        require_in_range("The ack deadline in seconds", seconds, 0, DEADLINE_S_MAX)
+    for deadline_s in deadlines_s:
+        require_in_range("The ack deadline in seconds", deadline_s, 0, DEADLINE_S_MAX)
     for ack_id in ack_ids:
-        if not _ACK_ID.fullmatch(ack_id):
+        if not _ACK_ID_PATTERN.fullmatch(ack_id):
             raise invalid_argument(
                 f"The ack id {ack_id[:100]!r} is not the ack_id of a received message."
             )
@@ -155,9 +158,11 @@ async def _settle_request(caller: PubSubCaller, request: Proto, deadline_s: int 
     error_message = f"{len(failed_ack_ids)} of the ack ids have expired, or their messages are already acknowledged."
     status = Status(code=INVALID_ARGUMENT, message=error_message)
     if (
-        len(failed_ack_ids) <= NAMED_FAILURES_MAX
+        len(failed_ack_ids) <= REPORTED_FAILED_ACK_IDS_MAX
     ):  # A partial list would report the others as successful.
-        info = ErrorInfo(reason="EXACTLY_ONCE_ACKID_FAILURE", domain="pubsub.googleapis.com")
-        info.metadata.update(dict.fromkeys(failed_ack_ids, "PERMANENT_FAILURE_INVALID_ACK_ID"))
-        status.details.add().Pack(info)
+        error_info = ErrorInfo(reason="EXACTLY_ONCE_ACKID_FAILURE", domain="pubsub.googleapis.com")
+        error_info.metadata.update(
+            dict.fromkeys(failed_ack_ids, "PERMANENT_FAILURE_INVALID_ACK_ID")
+        )
+        status.details.add().Pack(error_info)
     raise PubSubError(StatusCode.INVALID_ARGUMENT, error_message, status.SerializeToString())

@@ -45,7 +45,7 @@ class PubSubClients:
             yield (await self._authenticate(context, exit_stack)).client
 
     async def user_of(self, context: _Context) -> str:
-        """Return the caller's principal, or abort the call."""
+        """Authenticate the call and return the caller's principal, or abort the call if the login fails."""
         async with AsyncExitStack() as exit_stack:
             return (await self._authenticate(context, exit_stack)).user
 

@@ -61,8 +61,8 @@ def record_to_message(record: ConsumerRecord, names: PubSubNames) -> Proto:
     attributes = {name: _decode_text(value) for name, value in record.headers}
     queue = attributes.get(QUEUE_HEADER, "")
     origin = parse_dead_letter_origin(record.headers, queue) if queue else None
-    if origin and (path := names.to_resource_name("subscriptions", queue)):
-        _, project, _, subscription = path.split("/")
+    if origin and (subscription_path := names.to_resource_name("subscriptions", queue)):
+        _, project, _, subscription = subscription_path.split("/")
         publish_time = _message_published_at(origin.timestamp_ms).publish_time.ToDatetime()
         source_attributes = {
             "DeliveryCount": str(origin.attempts),
@@ -89,15 +89,21 @@ def record_to_message(record: ConsumerRecord, names: PubSubNames) -> Proto:
     )
 
 
-def _copy_trace_context(attributes: MutableMapping[str, str], names: Mapping[str, str]) -> None:
-    """Copy a message's tracing attributes to the other names that `names` gives for them.
+def _copy_trace_context(
+    attributes: MutableMapping[str, str], target_names_by_source: Mapping[str, str]
+) -> None:
+    """Copy a message's tracing attributes to the other names that `target_names_by_source` gives for them.
 
     Do nothing if one of those names exists already, or if the message would have too many attributes.
     """
-    copies = {names[key.lower()]: attributes[key] for key in attributes if key.lower() in names}
-    has_room = 0 < len(copies) <= ATTRIBUTES_MAX - len(attributes)
-    if has_room and not any(key.lower() in names.values() for key in attributes):
-        attributes.update(copies)
+    copied_attributes = {
+        target_names_by_source[key.lower()]: attributes[key]
+        for key in attributes
+        if key.lower() in target_names_by_source
+    }
+    has_room = 0 < len(copied_attributes) <= ATTRIBUTES_MAX - len(attributes)
+    if has_room and not any(key.lower() in target_names_by_source.values() for key in attributes):
+        attributes.update(copied_attributes)
 
 
 def _message_published_at(time_ms: int, **fields: object) -> Proto:

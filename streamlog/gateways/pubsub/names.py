@@ -16,9 +16,9 @@ from typing import Final, Literal
 from streamlog.gateways.pubsub.api import PubSubError, invalid_argument
 
 ResourceKind = Literal["topics", "subscriptions"]
-_PROJECT: Final = "projects/([A-Za-z0-9_.:-]{1,100})"
-_ID: Final = "[A-Za-z0-9][A-Za-z0-9_.~+%-]*"
-_LENGTH_MAX: Final = {"topics": 249, "subscriptions": 200}
+_PROJECT_PATTERN: Final = "projects/([A-Za-z0-9_.:-]{1,100})"
+_RESOURCE_ID_PATTERN: Final = "[A-Za-z0-9][A-Za-z0-9_.~+%-]*"
+_NAME_LENGTH_MAX_BY_KIND: Final = {"topics": 249, "subscriptions": 200}
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,25 +27,29 @@ class PubSubNames:
 
     project: str
 
-    def to_cluster_name(self, kind: ResourceKind, path: str, *, is_new: bool = False) -> str:
+    def to_cluster_name(
+        self, kind: ResourceKind, resource_name: str, *, is_new: bool = False
+    ) -> str:
         """Convert a Pub/Sub resource name to the name of its topic or queue. Raises PubSubError.
 
         Google's stricter naming rules apply only with `is_new`, so that existing topics remain reachable.
         """
-        match = re.fullmatch(f"{_PROJECT}/{kind}/({_ID})", path[:1_000])
+        match = re.fullmatch(
+            f"{_PROJECT_PATTERN}/{kind}/({_RESOURCE_ID_PATTERN})", resource_name[:1_000]
+        )
         if not match or (is_new and not re.match("(?!goog)[A-Za-z]..", match[2])):
             raise invalid_argument(
-                f"The name {path[:300]!r} is invalid. Use projects/PROJECT/{kind}/ID, where ID has"
+                f"The name {resource_name[:300]!r} is invalid. Use projects/PROJECT/{kind}/ID, where ID has"
                 " at least 3 letters, digits or characters of -_.~+%, starts with a letter, and"
                 " does not start with 'goog'."
             )
         project, name = match.groups()
         if project != self.project or re.search(r"^pubsub\.|[~+%]", name):
             name = f"pubsub.{_escape(project, '.:')}.{_escape(name, '~+%')}"
-        if len(name) > _LENGTH_MAX[kind]:
+        if len(name) > _NAME_LENGTH_MAX_BY_KIND[kind]:
             raise invalid_argument(
-                f"The name {path[:300]!r} is too long. It takes {len(name)} characters in the"
-                f" cluster, which allows {_LENGTH_MAX[kind]}."
+                f"The name {resource_name[:300]!r} is too long. It takes {len(name)} characters in the"
+                f" cluster, which allows {_NAME_LENGTH_MAX_BY_KIND[kind]}."
             )
         return name
 
@@ -55,9 +59,9 @@ class PubSubNames:
         name = stored_name
         if match := re.fullmatch(r"pubsub\.([^.]+)\.(.+)", stored_name):
             project, name = map(_unescape, match.groups())
-        path = f"projects/{project}/{kind}/{name}"
+        resource_name = f"projects/{project}/{kind}/{name}"
         try:
-            return path if self.to_cluster_name(kind, path) == stored_name else ""
+            return resource_name if self.to_cluster_name(kind, resource_name) == stored_name else ""
         except PubSubError:
             return ""
 
@@ -68,12 +72,16 @@ class PubSubNames:
 
         `project` has the form "projects/ID". Raises PubSubError if it is invalid.
         """
-        if not re.fullmatch(_PROJECT, project):
+        if not re.fullmatch(_PROJECT_PATTERN, project):
             raise invalid_argument(
                 f"The project {project[:300]!r} is invalid. Use projects/PROJECT."
             )
-        paths = (self.to_resource_name(kind, stored_name) for stored_name in stored_names)
-        return [path for path in paths if path.startswith(f"{project}/")]
+        resource_names = (self.to_resource_name(kind, stored_name) for stored_name in stored_names)
+        return [
+            resource_name
+            for resource_name in resource_names
+            if resource_name.startswith(f"{project}/")
+        ]
 
 
 def _escape(text: str, special_characters: str) -> str:

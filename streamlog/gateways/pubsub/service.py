@@ -58,7 +58,10 @@ _UNSUPPORTED_FEATURES: Final = {
     "IAMPolicy": "IAM policies",
     "DetachSubscription": "detaching a subscription",
 }
-"""The features that are refused, by a word in the names of their methods."""
+"""The unsupported Pub/Sub features, keyed by a word that occurs in the names of their gRPC methods.
+
+The value names the feature in the error message.
+"""
 _STATUS_BY_NUMBER: Final = {each.value[0]: each for each in StatusCode}
 
 
@@ -82,28 +85,33 @@ class _PubSubService(grpc.GenericRpcHandler):
     def service(
         self, details: grpc.HandlerCallDetails
     ) -> grpc.RpcMethodHandler[Proto, Proto] | None:
-        name = details.method.removeprefix("/google.pubsub.v1.")
-        unary = partial(
+        method_name = details.method.removeprefix("/google.pubsub.v1.")
+        make_unary_handler = partial(
             grpc.unary_unary_rpc_method_handler, response_serializer=_serialize_response
         )
-        if name in _METHODS:
-            return unary(partial(self._handle_unary, *_METHODS[name]))
-        if name == "Subscriber/Pull":
-            return unary(self._handle_pull)
-        if name == "Subscriber/StreamingPull":
+        if method_name in _METHODS:
+            return make_unary_handler(partial(self._handle_unary, *_METHODS[method_name]))
+        if method_name == "Subscriber/Pull":
+            return make_unary_handler(self._handle_pull)
+        if method_name == "Subscriber/StreamingPull":
             return grpc.stream_stream_rpc_method_handler(
                 self._handle_streaming_pull, None, _serialize_response
             )
         feature = next(
-            (feature for word, feature in _UNSUPPORTED_FEATURES.items() if word in name), None
+            (
+                feature
+                for method_keyword, feature in _UNSUPPORTED_FEATURES.items()
+                if method_keyword in method_name
+            ),
+            None,
         )
-        return unary(partial(_refuse_unsupported, feature)) if feature else None
+        return make_unary_handler(partial(_refuse_unsupported, feature)) if feature else None
 
     async def _handle_unary(
-        self, kind: Proto, method: _Method, request: bytes, context: _Context
+        self, request_type: Proto, method: _Method, request_bytes: bytes, context: _Context
     ) -> Proto:
         async with self._use_caller(context) as caller:
-            return await method(caller, _parse_request(kind, request))
+            return await method(caller, _parse_request(request_type, request_bytes))
 
     async def _handle_pull(self, request: bytes, context: _Context) -> Proto:
         method = partial(leases.pull, time_left_s=context.time_remaining())
@@ -135,8 +143,8 @@ class _PubSubService(grpc.GenericRpcHandler):
             await _abort(context, refusal)
         except ClientError as error:
             if isinstance(error, ConnectionLost):
-                events = self._clients.log
-                events.warn(
+                gateway_log = self._clients.log
+                gateway_log.warn(
                     "cluster_unreachable", "cluster", error=message_without_grpc_prefix(error)
                 )
             await _abort(context, PubSubError(_status_code_of(error), self._error_message(error)))
@@ -147,12 +155,12 @@ class _PubSubService(grpc.GenericRpcHandler):
         if isinstance(error, ConnectionLost):
             return f"The gateway cannot reach the cluster: {message}"
         if isinstance(error, TopicUnknown | QueueUnknown) and (
-            name := re.search("'(.+?)'", message)
+            name_match := re.search("'(.+?)'", message)
         ):
             kind: ResourceKind = "topics" if isinstance(error, TopicUnknown) else "subscriptions"
-            path = self._names.to_resource_name(kind, name[1]) or name[1]
-            message = f"The {kind[:-1]} {path} does not exist."
-            if not path.startswith(f"projects/{self._names.project}/"):
+            resource_name = self._names.to_resource_name(kind, name_match[1]) or name_match[1]
+            message = f"The {kind[:-1]} {resource_name} does not exist."
+            if not resource_name.startswith(f"projects/{self._names.project}/"):
                 message += f" The cluster's own names are in the project {self._names.project!r} (--project)."
         return message
 
@@ -163,9 +171,9 @@ def _status_code_of(error: ClientError) -> StatusCode:
     Most temporary errors become UNAVAILABLE, because all of Google's clients retry that status.
     """
     code = _STATUS_BY_NUMBER[error.code]
-    is_specific = code in (StatusCode.NOT_FOUND, StatusCode.RESOURCE_EXHAUSTED)
+    should_keep_code = code in (StatusCode.NOT_FOUND, StatusCode.RESOURCE_EXHAUSTED)
     is_temporary = error.retriable or error.indefinite
-    return StatusCode.UNAVAILABLE if is_temporary and not is_specific else code
+    return StatusCode.UNAVAILABLE if is_temporary and not should_keep_code else code
 
 
 async def _refuse_unsupported(feature: str, _: bytes, context: _Context) -> None:
@@ -177,11 +185,13 @@ async def _abort(context: _Context, refusal: PubSubError) -> None:
     await context.abort(refusal.code, refusal.message[:600], trailers)
 
 
-def _parse_request(kind: Proto, request: bytes) -> Proto:
+def _parse_request(request_type: Proto, request_bytes: bytes) -> Proto:
     try:
-        return kind.FromString(request)
+        return request_type.FromString(request_bytes)
     except DecodeError:
-        raise invalid_argument(f"The request is not a valid {kind.DESCRIPTOR.full_name}.") from None
+        raise invalid_argument(
+            f"The request is not a valid {request_type.DESCRIPTOR.full_name}."
+        ) from None
 
 
 def _serialize_response(response: Proto) -> bytes:

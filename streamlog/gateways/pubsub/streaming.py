@@ -28,7 +28,10 @@ _FIRST_REQUEST_FIELDS: Final = (
 
 
 class StreamingPullCall:
-    """One call of StreamingPull, which begins with the request `first`."""
+    """Serves one StreamingPull call: it delivers a subscription's messages and handles their acks.
+
+    The call's first request names the subscription and sets the flow control limits.
+    """
 
     def __init__(
         self, caller: PubSubCaller, first: Proto, context: ServicerContext[Proto, Proto]
@@ -51,7 +54,7 @@ class StreamingPullCall:
         with self._caller.pull_budget.borrow(1):
             await self._caller.cached_subscription(self._queue)
             await self._context.send_initial_metadata(())
-            await self._settle(self._first_request)
+            await self._apply_acks_and_deadlines(self._first_request)
             self._caller.windows[self._flow_control_window] = self._queue
             try:
                 async with asyncio.TaskGroup() as tasks:
@@ -87,13 +90,13 @@ class StreamingPullCall:
                 raise invalid_argument(f"Only the first request of a stream may set {field}.")
         if request.stream_ack_deadline_seconds:
             self._lease_s = _requested_ack_deadline_s(request)
-        await self._settle(request)
+        await self._apply_acks_and_deadlines(request)
         if (
             self._first_request.protocol_version
         ):  # Such clients reconnect unless their pings are answered.
             await self._write_response(pb.StreamingPullResponse())
 
-    async def _settle(self, request: Proto) -> None:
+    async def _apply_acks_and_deadlines(self, request: Proto) -> None:
         acknowledged_ids = request.ack_ids
         modified_ack_ids = request.modify_deadline_ack_ids
         if len(modified_ack_ids) != len(request.modify_deadline_seconds):
@@ -108,13 +111,17 @@ class StreamingPullCall:
         ack_ids_by_deadline: dict[int | None, list[str]] = (
             {None: list(acknowledged_ids)} if acknowledged_ids else {}
         )
-        for ack_id, seconds in zip(modified_ack_ids, request.modify_deadline_seconds, strict=True):
-            ack_ids_by_deadline.setdefault(seconds, []).append(ack_id)
+        for ack_id, deadline_s in zip(
+            modified_ack_ids, request.modify_deadline_seconds, strict=True
+        ):
+            ack_ids_by_deadline.setdefault(deadline_s, []).append(ack_id)
         response = pb.StreamingPullResponse()
-        for seconds, ack_ids in ack_ids_by_deadline.items():
-            failed_ack_ids = set(await leases.settle(self._caller, self._queue, ack_ids, seconds))
+        for deadline_s, ack_ids in ack_ids_by_deadline.items():
+            failed_ack_ids = set(
+                await leases.settle(self._caller, self._queue, ack_ids, deadline_s)
+            )
             confirmation = response.modify_ack_deadline_confirmation
-            confirmation = response.acknowledge_confirmation if seconds is None else confirmation
+            confirmation = response.acknowledge_confirmation if deadline_s is None else confirmation
             for settled_id in ack_ids:
                 (
                     confirmation.invalid_ack_ids
@@ -135,5 +142,7 @@ class StreamingPullCall:
 
 
 def _requested_ack_deadline_s(request: Proto) -> int:
-    seconds = request.stream_ack_deadline_seconds
-    return require_in_range("stream_ack_deadline_seconds", seconds, DEADLINE_S_MIN, DEADLINE_S_MAX)
+    deadline_s = request.stream_ack_deadline_seconds
+    return require_in_range(
+        "stream_ack_deadline_seconds", deadline_s, DEADLINE_S_MIN, DEADLINE_S_MAX
+    )

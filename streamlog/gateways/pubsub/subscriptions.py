@@ -78,28 +78,30 @@ async def update(caller: PubSubCaller, request: Proto) -> Proto:
     The mask may also name nested fields, such as `retry_policy.minimum_backoff`.
     """
     queue = caller.queue_name_of(request.subscription.name)
-    paths = request.update_mask.paths
-    fields = {path.partition(".")[0] for path in paths}
-    is_valid = FieldMask(paths=paths).IsValidForDescriptor(pb.Subscription.DESCRIPTOR)
-    if immutable_fields := fields.intersection(_IMMUTABLE_FIELDS):
+    field_paths = request.update_mask.paths
+    top_level_fields = {field_path.partition(".")[0] for field_path in field_paths}
+    is_mask_valid = FieldMask(paths=field_paths).IsValidForDescriptor(pb.Subscription.DESCRIPTOR)
+    if immutable_fields := top_level_fields.intersection(_IMMUTABLE_FIELDS):
         raise invalid_argument(
             f"The field {min(immutable_fields)!r} cannot be changed. Create a new subscription."
         )
-    if not (fields and is_valid):
+    if not (top_level_fields and is_mask_valid):
         allowed_fields_text = ", ".join(
             field for field in SUPPORTED_FIELDS if field not in _IMMUTABLE_FIELDS
         )
         raise invalid_argument(
-            f"The update_mask is {','.join(paths)[:200]!r}. Name some of {allowed_fields_text}."
+            f"The update_mask is {','.join(field_paths)[:200]!r}. Name some of {allowed_fields_text}."
         )
     queue_description = await caller.admin.describe_queue(queue)
     updated_subscription = definitions.subscription_of(queue_description, caller.names)
-    FieldMask(paths=paths).MergeMessage(request.subscription, updated_subscription, True, True)
+    FieldMask(paths=field_paths).MergeMessage(
+        request.subscription, updated_subscription, True, True
+    )
     check_supported(updated_subscription, (*SUPPORTED_FIELDS, *_IMMUTABLE_FIELDS))
-    settings = definitions.queue_settings_of(updated_subscription, fields, caller.names)
-    labels, removed_labels = definitions.queue_labels_of(updated_subscription, fields)
+    settings = definitions.queue_settings_of(updated_subscription, top_level_fields, caller.names)
+    labels, removed_labels = definitions.queue_labels_of(updated_subscription, top_level_fields)
     requested_retention_ms = (
-        definitions.retention_ms(updated_subscription) if RETENTION_FIELD in fields else 0
+        definitions.retention_ms(updated_subscription) if RETENTION_FIELD in top_level_fields else 0
     )
     async with _ensure_retention(
         caller, queue_description.bindings[0].topic, requested_retention_ms
@@ -121,14 +123,14 @@ async def modify_push_config(caller: PubSubCaller, request: Proto) -> Proto:
 
 async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
     queue_names = [queue.name for queue in await caller.admin.list_queues()]
-    paths, token = paginate_names(
+    resource_names, next_page_token = paginate_names(
         caller.names.resource_names_in(request.project, "subscriptions", queue_names), request
     )
-    response = pb.ListSubscriptionsResponse(next_page_token=token)
-    for path in paths:
+    response = pb.ListSubscriptionsResponse(next_page_token=next_page_token)
+    for resource_name in resource_names:
         with suppress(QueueUnknown):
             response.subscriptions.append(
-                await _describe_subscription(caller, caller.queue_name_of(path))
+                await _describe_subscription(caller, caller.queue_name_of(resource_name))
             )
     return response
 
@@ -173,14 +175,14 @@ async def _describe_subscription(caller: PubSubCaller, queue: str) -> Proto:
 
 @asynccontextmanager
 async def _ensure_retention(
-    caller: PubSubCaller, topic: str, wanted_ms: int
+    caller: PubSubCaller, topic: str, wanted_retention_ms: int
 ) -> AsyncIterator[None]:
-    """Raise a topic's retention to `wanted_ms`, before and after the block that stores a subscription.
+    """Raise a topic's retention to `wanted_retention_ms`, before and after the block that stores a subscription.
 
     Raising it before ensures that an interrupted call keeps too many messages rather than too few.
     Raising it afterwards undoes a concurrent reduction by a call that could not see the subscription
     yet.
     """
-    await topics.extend_retention(caller, topic, wanted_ms)
+    await topics.extend_retention(caller, topic, wanted_retention_ms)
     yield
-    await topics.extend_retention(caller, topic, wanted_ms)
+    await topics.extend_retention(caller, topic, wanted_retention_ms)

@@ -36,14 +36,18 @@ from streamlog.model.settings.topic import DAY_MS, TopicConfig
 PUBLISH_MESSAGES_MAX: Final = 1_000
 PUBLISH_BYTES_MAX: Final = 10_000_000
 _FRAMING_BYTES: Final = 256
-ALWAYS_FITS_BYTES: Final = KIB - _FRAMING_BYTES
-"""The largest message that fits into any topic.
+UNCHECKED_MESSAGE_BYTES_MAX: Final = KIB - _FRAMING_BYTES
+"""The largest message size that is within every topic's `max.batch.bytes`, so it needs no check.
 
-A larger one is compared with the topic's limit first, because the cluster would refuse only that
-message, and store the rest of its request.
+If a publish request has a larger message, the gateway first compares that with the topic's limit.
+Otherwise the cluster would refuse only that message, and store the rest of the request.
 """
 RETENTION_MS_MIN: Final = 7 * DAY_MS
-"""The least retention of a topic. It is Pub/Sub's default for the backlog, which the topic holds here."""
+"""The shortest retention that the gateway sets for a topic.
+
+It equals Pub/Sub's default retention of a subscription's unacknowledged messages, because in
+streamlog those messages are stored in the topic.
+"""
 _NEW_TOPIC_CONFIG: Final[dict[str, str | int]] = {
     "max.batch.bytes": 10 << 20,
     "message.timestamp.type": "append",  # A seek must not depend on the gateways' clocks.
@@ -52,12 +56,14 @@ _NEW_TOPIC_CONFIG: Final[dict[str, str | int]] = {
 
 async def create(caller: PubSubCaller, topic: Proto) -> Proto:
     """Create a topic. The response has no labels, because a topic cannot store them."""
-    name = caller.names.to_cluster_name("topics", topic.name, is_new=True)
+    topic_name = caller.names.to_cluster_name("topics", topic.name, is_new=True)
     check_supported(topic, ("name", "labels", "state", "satisfies_pzs", RETENTION_FIELD))
-    kept_ms = max(retention_ms(topic), RETENTION_MS_MIN)
-    await caller.admin.create_topic(name, config={**_NEW_TOPIC_CONFIG, "retention.ms": kept_ms})
-    await wait_for_topic_on_all_nodes(caller.admin, name, {})
-    return _topic_message(topic.name, kept_ms)
+    topic_retention_ms = max(retention_ms(topic), RETENTION_MS_MIN)
+    await caller.admin.create_topic(
+        topic_name, config={**_NEW_TOPIC_CONFIG, "retention.ms": topic_retention_ms}
+    )
+    await wait_for_topic_on_all_nodes(caller.admin, topic_name, {})
+    return _topic_message(topic.name, topic_retention_ms)
 
 
 async def get(caller: PubSubCaller, request: Proto) -> Proto:
@@ -66,42 +72,43 @@ async def get(caller: PubSubCaller, request: Proto) -> Proto:
 
 async def update(caller: PubSubCaller, request: Proto) -> Proto:
     """Change a topic's retention, but not to less than one of its subscriptions needs."""
-    name = caller.names.to_cluster_name("topics", request.topic.name)
-    paths = request.update_mask.paths
-    for path in paths or [""]:
-        if path == "name" or path not in pb.Topic.DESCRIPTOR.fields_by_name:
+    topic_name = caller.names.to_cluster_name("topics", request.topic.name)
+    field_paths = request.update_mask.paths
+    for field_path in field_paths or [""]:
+        if field_path == "name" or field_path not in pb.Topic.DESCRIPTOR.fields_by_name:
             raise invalid_argument(
-                f"The update_mask has {path[:100]!r}, but it must name {RETENTION_FIELD}."
+                f"The update_mask has {field_path[:100]!r}, but it must name {RETENTION_FIELD}."
             )
-        if path != RETENTION_FIELD:
-            raise unsupported_error(f"Topic.{path}")
-    wanted_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
+        if field_path != RETENTION_FIELD:
+            raise unsupported_error(f"Topic.{field_path}")
+    wanted_retention_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
     return _topic_message(
-        request.topic.name, await _set_sufficient_retention(caller, name, wanted_ms, may_lower=True)
+        request.topic.name,
+        await _set_sufficient_retention(caller, topic_name, wanted_retention_ms, may_lower=True),
     )
 
 
 async def list_topics(caller: PubSubCaller, request: Proto) -> Proto:
     topic_names = [topic.name for topic in await caller.admin.list_topics()]
-    paths, token = paginate_names(
+    resource_names, next_page_token = paginate_names(
         caller.names.resource_names_in(request.project, "topics", topic_names), request
     )
-    response = pb.ListTopicsResponse(next_page_token=token)
-    for path in paths:
+    response = pb.ListTopicsResponse(next_page_token=next_page_token)
+    for resource_name in resource_names:
         with suppress(TopicUnknown):
-            response.topics.append(await _describe_topic(caller, path))
+            response.topics.append(await _describe_topic(caller, resource_name))
     return response
 
 
 async def list_subscriptions(caller: PubSubCaller, request: Proto) -> Proto:
-    name = caller.names.to_cluster_name("topics", request.topic)
-    await caller.admin.describe_topic(name)
+    topic_name = caller.names.to_cluster_name("topics", request.topic)
+    await caller.admin.describe_topic(topic_name)
     subscription_paths = (
         caller.names.to_resource_name("subscriptions", queue)
-        for queue in await _queues_bound_to(caller, name)
+        for queue in await _queues_bound_to(caller, topic_name)
     )
-    paths, token = paginate_names(subscription_paths, request)
-    response = pb.ListTopicSubscriptionsResponse(next_page_token=token)
+    paths, next_page_token = paginate_names(subscription_paths, request)
+    response = pb.ListTopicSubscriptionsResponse(next_page_token=next_page_token)
     for path in paths:
         with suppress(QueueUnknown):
             if (
@@ -144,7 +151,7 @@ async def publish(caller: PubSubCaller, request: Proto) -> Proto:
     with caller.publish_budget.borrow(size_bytes):
         await caller.producer.writer(name)
         largest_message_bytes = max(message.ByteSize() for message in request.messages)
-        if len(messages_with_headers) > 1 and largest_message_bytes > ALWAYS_FITS_BYTES:
+        if len(messages_with_headers) > 1 and largest_message_bytes > UNCHECKED_MESSAGE_BYTES_MAX:
             allowed_bytes = (await read_topic_config(caller, name)).max_batch_bytes - _FRAMING_BYTES
             if largest_message_bytes > allowed_bytes:
                 raise invalid_argument(
@@ -163,40 +170,49 @@ async def publish(caller: PubSubCaller, request: Proto) -> Proto:
     )
 
 
-async def extend_retention(caller: PubSubCaller, name: str, wanted_ms: int) -> None:
-    """Raise a topic's retention to at least `wanted_ms`. `name` is its name in the cluster."""
-    kept_ms = (await read_topic_config(caller, name)).effective_retention_ms if wanted_ms else 0
-    if 0 < kept_ms < wanted_ms:
+async def extend_retention(caller: PubSubCaller, name: str, wanted_retention_ms: int) -> None:
+    """Raise a topic's retention to at least `wanted_retention_ms`. `name` is its name in the cluster."""
+    current_retention_ms = (
+        (await read_topic_config(caller, name)).effective_retention_ms if wanted_retention_ms else 0
+    )
+    if 0 < current_retention_ms < wanted_retention_ms:
         try:
-            await _set_sufficient_retention(caller, name, wanted_ms, may_lower=False)
+            await _set_sufficient_retention(caller, name, wanted_retention_ms, may_lower=False)
         except PermissionDenied as error:
             raise PubSubError(
                 StatusCode.PERMISSION_DENIED,
-                f"{RETENTION_FIELD} is {wanted_ms // 1_000:,} s, but the topic keeps messages for only"
-                f" {kept_ms // 1_000:,} s, and you may not raise that: {error.message}",
+                f"{RETENTION_FIELD} is {wanted_retention_ms // 1_000:,} s, but the topic keeps messages for only"
+                f" {current_retention_ms // 1_000:,} s, and you may not raise that: {error.message}",
             ) from None
 
 
 async def _set_sufficient_retention(
-    caller: PubSubCaller, name: str, wanted_ms: int, *, may_lower: bool
+    caller: PubSubCaller, name: str, wanted_retention_ms: int, *, may_lower: bool
 ) -> int:
-    """Set a topic's retention to `wanted_ms`, or longer if a subscription needs that, and return it.
+    """Set a topic's retention to `wanted_retention_ms`, or longer if a subscription needs that, and return it.
 
     A write may overwrite that of another gateway, so the subscriptions are read again after each write.
     """
-    kept_ms = 0
-    while (needed_ms := max(wanted_ms, await _longest_retention_ms(caller, name))) > kept_ms:
-        await set_retention(caller, name, needed_ms, only_raise=bool(kept_ms) or not may_lower)
-        kept_ms = needed_ms
-    return kept_ms
+    written_retention_ms = 0
+    while (
+        needed_retention_ms := max(wanted_retention_ms, await _longest_retention_ms(caller, name))
+    ) > written_retention_ms:
+        await set_retention(
+            caller,
+            name,
+            needed_retention_ms,
+            only_raise=bool(written_retention_ms) or not may_lower,
+        )
+        written_retention_ms = needed_retention_ms
+    return written_retention_ms
 
 
-async def _longest_retention_ms(caller: PubSubCaller, name: str) -> int:
+async def _longest_retention_ms(caller: PubSubCaller, topic_name: str) -> int:
     longest_ms = 0
-    for queue in await _queues_bound_to(caller, name):
+    for queue in await _queues_bound_to(caller, topic_name):
         with suppress(QueueUnknown):
             subscription = subscription_of(await caller.admin.describe_queue(queue), caller.names)
-            if subscription.topic == caller.names.to_resource_name("topics", name):
+            if subscription.topic == caller.names.to_resource_name("topics", topic_name):
                 longest_ms = max(
                     longest_ms, subscription.message_retention_duration.ToMilliseconds()
                 )
@@ -219,15 +235,15 @@ async def read_topic_config(caller: PubSubCaller, name: str) -> TopicConfig:
     )
 
 
-async def _describe_topic(caller: PubSubCaller, path: str) -> Proto:
-    config = await read_topic_config(caller, caller.names.to_cluster_name("topics", path))
-    return _topic_message(path, config.effective_retention_ms)
+async def _describe_topic(caller: PubSubCaller, resource_name: str) -> Proto:
+    config = await read_topic_config(caller, caller.names.to_cluster_name("topics", resource_name))
+    return _topic_message(resource_name, config.effective_retention_ms)
 
 
-def _topic_message(path: str, kept_ms: int) -> Proto:
-    topic = pb.Topic(name=path)
-    if kept_ms > 0:
-        topic.message_retention_duration.FromMilliseconds(kept_ms)
+def _topic_message(resource_name: str, topic_retention_ms: int) -> Proto:
+    topic = pb.Topic(name=resource_name)
+    if topic_retention_ms > 0:
+        topic.message_retention_duration.FromMilliseconds(topic_retention_ms)
     return topic
 
 

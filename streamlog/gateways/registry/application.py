@@ -38,10 +38,12 @@ class RegistryApplication:
     """
 
     def __init__(self, logins: RegistryLogins, anonymous: str) -> None:
-        report = asyncio.get_running_loop().call_exception_handler
+        report_exception = asyncio.get_running_loop().call_exception_handler
         self._logins = logins
         self._anonymous_access = anonymous
-        self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
+        self._tasks = Tasks(
+            lambda error: report_exception({"message": "a task failed", "exception": error})
+        )
         self._log = GatewayLog()
         self._body_memory_limit = SharedLimit(BUFFERED_BYTES_MAX)
         self._tasks.start(self._log.flush_forever())
@@ -70,10 +72,10 @@ class RegistryApplication:
         except ClientDisconnect:
             return
         except Exception:
-            defect = RestError(
+            internal_error = RestError(
                 ConfluentErrorCode.DEFECT, "The gateway failed. See its log for details."
             )
-            await _error_response(request, defect)(scope, receive, send)
+            await _error_response(request, internal_error)(scope, receive, send)
             raise
         await response(scope, receive, send)
 
@@ -83,7 +85,7 @@ class RegistryApplication:
             raise RestError(
                 ConfluentErrorCode.FORBIDDEN, "The registry accepts no requests from web pages."
             )
-        handler, path = match_route(request.method, request.scope["raw_path"])
+        handler, path_variables = match_route(request.method, request.scope["raw_path"])
         address = _client_address(request)
         async with self._logins.use_login(
             request.headers.get("authorization", ""), address
@@ -92,7 +94,9 @@ class RegistryApplication:
                 self._check_anonymous_access(request)
             with ExitStack() as exit_stack:
                 body = await self._read_body(request, login.user or address, exit_stack)
-                return await handler(RegistryCall(login.client, path, request.query_params, body))
+                return await handler(
+                    RegistryCall(login.client, path_variables, request.query_params, body)
+                )
 
     def _check_anonymous_access(self, request: Request) -> None:
         if self._anonymous_access == "nobody":
@@ -109,20 +113,22 @@ class RegistryApplication:
             )
             raise RestError(ConfluentErrorCode.FORBIDDEN, error_message)
 
-    async def _read_body(self, request: Request, account: str, exit_stack: ExitStack) -> bytes:
+    async def _read_body(
+        self, request: Request, user_or_address: str, exit_stack: ExitStack
+    ) -> bytes:
         """Read a request's body, and charge it to the caller's memory limit until `exit_stack` closes."""
         body = bytearray()
-        exit_stack.callback(lambda: self._body_memory_limit.release(account, len(body)))
+        exit_stack.callback(lambda: self._body_memory_limit.release(user_or_address, len(body)))
         async for chunk in request.stream():
             if len(body) + len(chunk) > BODY_BYTES_MAX:
                 error_message = (
                     f"A request may have at most {BODY_BYTES_MAX:,} bytes. Shorten the schema."
                 )
                 raise RestError(ConfluentErrorCode.BODY_TOO_LARGE, error_message)
-            if not self._body_memory_limit.may_take(account, len(chunk)):
+            if not self._body_memory_limit.may_take(user_or_address, len(chunk)):
                 error_message = "The gateway holds too many requests. Try again."
                 raise RestError(ConfluentErrorCode.TOO_MANY_REQUESTS, error_message)
-            self._body_memory_limit.take(account, len(chunk))
+            self._body_memory_limit.take(user_or_address, len(chunk))
             body += chunk
         return bytes(body)
 
@@ -139,11 +145,11 @@ def _client_address(request: Request) -> str:
 
 def _json_response(request: Request, content: object, status: int = 200) -> Response:
     text = content if isinstance(content, str) else json.dumps(content, separators=(",", ":"))
-    is_plain = request.headers.get("accept", "").startswith("application/json")
+    accepts_plain_json = request.headers.get("accept", "").startswith("application/json")
     headers = {"X-Content-Type-Options": "nosniff"}
     if status == ConfluentErrorCode.UNAUTHORIZED.http_status:
         headers["WWW-Authenticate"] = 'Basic realm="streamlog", charset="UTF-8"'
-    return Response(text, status, headers, "application/json" if is_plain else MEDIA_TYPE)
+    return Response(text, status, headers, "application/json" if accepts_plain_json else MEDIA_TYPE)
 
 
 def _error_response(request: Request, error: RestError) -> Response:

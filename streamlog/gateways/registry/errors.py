@@ -99,8 +99,11 @@ _CODES_BY_REASON: Final = {
     Reason.LEADER_NOT_AVAILABLE.name: ConfluentErrorCode.UNKNOWN_LEADER,
     "": ConfluentErrorCode.FORWARDING_FAILED,
 }
-"""The codes by reason. A failure without a reason means that no node answered."""
-_VERSION_CODES: Final = {
+"""Confluent's error code for each error reason of the cluster.
+
+The empty reason means that no node answered.
+"""
+_VERSION_CODE_BY_SUBJECT_CODE: Final = {
     ConfluentErrorCode.SUBJECT_SOFT_DELETED: ConfluentErrorCode.VERSION_SOFT_DELETED,
     ConfluentErrorCode.SUBJECT_NOT_SOFT_DELETED: ConfluentErrorCode.VERSION_NOT_SOFT_DELETED,
 }
@@ -123,5 +126,5 @@ def as_rest_error(error: ClientError) -> RestError:
         return RestError(ConfluentErrorCode.UNAUTHORIZED, message)
     code = _CODES_BY_REASON.get(error.reason, ConfluentErrorCode.STORE_ERROR)
     if error.metadata.get("version"):
-        code = _VERSION_CODES.get(code, code)
+        code = _VERSION_CODE_BY_SUBJECT_CODE.get(code, code)
     return RestError(code, message)

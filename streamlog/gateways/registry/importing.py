@@ -44,7 +44,7 @@ class SourceRegistry:
             )
             raise CommandFailed(error_message, EXIT_USAGE)
         self._url = url
-        self._prefix = url_parts.path.rstrip("/")
+        self._url_path_prefix = url_parts.path.rstrip("/")
         self._headers = {"Accept": "application/vnd.schemaregistry.v1+json, application/json"}
         if authorization:
             self._headers["Authorization"] = authorization
@@ -65,7 +65,7 @@ class SourceRegistry:
 
         Raises CommandFailed for another error, or if the JSON is not of the type `kind`.
         """
-        path = "".join(f"/{quote(str(part), safe='')}" for part in parts)
+        path = "".join(f"/{quote(str(path_segment), safe='')}" for path_segment in parts)
         status, body = await asyncio.to_thread(self._get_blocking, path + "?deleted=true" * deleted)
         if status == 404:
             return None
@@ -83,7 +83,7 @@ class SourceRegistry:
 
     def _get_blocking(self, path: str) -> tuple[int, bytes]:
         try:
-            self._connection.request("GET", self._prefix + path, headers=self._headers)
+            self._connection.request("GET", self._url_path_prefix + path, headers=self._headers)
             response = self._connection.getresponse()
             return response.status, response.read(RESPONSE_BYTES_MAX)
         except (OSError, HTTPException, ValueError) as error:
@@ -96,7 +96,7 @@ class RegistryImportReport:
 
     subjects: int = 0
     versions: int = 0
-    """The versions of the source that the cluster now has, including those that it had before."""
+    """The number of the source's schema versions that the cluster now has, including earlier imports."""
     failures: list[str] = field(default_factory=list)
 
 
@@ -111,7 +111,7 @@ class RegistryImport:
         self._admin = admin
         self._report = RegistryImportReport()
         self._visited_versions: set[tuple[str, int]] = set()
-        self._live_versions: dict[str, list[int]] = {}
+        self._undeleted_versions_by_subject: dict[str, list[int]] = {}
 
     async def run(self, *, force: bool) -> RegistryImportReport:
         """Put the cluster's registry into IMPORT mode, and copy all subjects, versions and settings."""
@@ -154,25 +154,31 @@ class RegistryImport:
                         ),
                     ]
 
-    async def _read_version(self, subject: str, number: int) -> RegisteredSchema | None:
-        fields = await self._source.get(dict, "subjects", subject, "versions", number, deleted=True)
+    async def _read_version(self, subject: str, version: int) -> RegisteredSchema | None:
+        fields = await self._source.get(
+            dict, "subjects", subject, "versions", version, deleted=True
+        )
         try:
             if fields is None or not (
-                id_ := messages.number_field(fields, "id", ConfluentErrorCode.UNPROCESSABLE)
+                schema_id := messages.number_field(fields, "id", ConfluentErrorCode.UNPROCESSABLE)
             ):
                 raise RestError(
                     ConfluentErrorCode.VERSION_NOT_FOUND, "The source does not have this version."
                 )
             schema = messages.parse_schema(fields)
         except RestError as error:
-            self._record_failure(f"version {number} of {subject!r}", error)
+            self._record_failure(f"version {version} of {subject!r}", error)
             return None
-        if subject not in self._live_versions or number > max(
-            self._live_versions[subject], default=0
+        if subject not in self._undeleted_versions_by_subject or version > max(
+            self._undeleted_versions_by_subject[subject], default=0
         ):
-            self._live_versions[subject] = await self._version_numbers(subject)
+            self._undeleted_versions_by_subject[subject] = await self._version_numbers(subject)
         return RegisteredSchema(
-            subject, number, id_, number not in self._live_versions[subject], schema
+            subject,
+            version,
+            schema_id,
+            version not in self._undeleted_versions_by_subject[subject],
+            schema,
         )
 
     async def _import_version(self, registered_schema: RegisteredSchema) -> None:
@@ -197,14 +203,14 @@ class RegistryImport:
             return
         step_description = f"the settings of {subject!r}"
         try:
-            level = messages.choice_field(
+            compatibility_level = messages.choice_field(
                 fields, "compatibilityLevel", COMPATIBILITY_LEVELS, ConfluentErrorCode.UNPROCESSABLE
             )
             normalize = messages.typed_field(
                 fields, "normalize", bool, ConfluentErrorCode.UNPROCESSABLE
             )
             await self._admin.alter_subject_config(
-                subject, compatibility=level, normalize=normalize
+                subject, compatibility=compatibility_level, normalize=normalize
             )
         except (RestError, ClientError) as error:
             self._record_failure(step_description, error)

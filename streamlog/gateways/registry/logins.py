@@ -24,7 +24,7 @@ class RegistryLogins:
     def __init__(self, trust: Security, connect: Callable[[Security], Admin]) -> None:
         self._tls_settings = Security(ca_file=trust.ca_file, tls=trust.uses_tls)
         self._connect = connect
-        self._anonymous = GatewayLogin(connect(self._tls_settings), ANONYMOUS)
+        self._anonymous_login = GatewayLogin(connect(self._tls_settings), ANONYMOUS)
         self._login_cache = LoginCache(self._connect_with_header)
 
     @asynccontextmanager
@@ -33,7 +33,7 @@ class RegistryLogins:
     ) -> AsyncIterator[GatewayLogin[Admin]]:
         """Yield the caller's login for one request. Raises RestError or ClientError."""
         if _has_no_credentials(authorization):
-            yield self._anonymous
+            yield self._anonymous_login
             return
         try:
             async with self._login_cache.use_login(authorization, address) as login:
@@ -43,7 +43,7 @@ class RegistryLogins:
 
     async def aclose(self) -> None:
         """Close all connections."""
-        await self._anonymous.close()
+        await self._anonymous_login.close()
         await self._login_cache.aclose()
 
     def _connect_with_header(self, authorization: str) -> Admin:
@@ -57,27 +57,27 @@ class RegistryLogins:
 
 def _has_no_credentials(authorization: str) -> bool:
     """Return whether a header has no credentials. Some clients send Basic with only a colon."""
-    scheme, _, value = authorization.partition(" ")
+    scheme, _, credentials = authorization.partition(" ")
     empty_credentials = (("", ""), ("basic", ""), ("basic", "Og=="), ("bearer", ""))
-    return (scheme.lower(), value.strip()) in empty_credentials
+    return (scheme.lower(), credentials.strip()) in empty_credentials
 
 
-def _security_from_header(trust: Security, authorization: str) -> Security:
+def _security_from_header(tls_settings: Security, authorization: str) -> Security:
     """Return a client's security settings, with the credentials of an Authorization header.
 
     Raises ValueError, whose text never quotes a secret.
     """
-    scheme, _, value = authorization.partition(" ")
+    scheme, _, credentials = authorization.partition(" ")
     if scheme.lower() == "bearer":
-        return replace(trust, token=value)
+        return replace(tls_settings, token=credentials)
     if scheme.lower() != "basic":
         raise ValueError("the header Authorization must begin with Basic or Bearer")
     try:
-        user, _, password = b64decode(value.strip(), validate=True).decode().partition(":")
+        user, _, password = b64decode(credentials.strip(), validate=True).decode().partition(":")
     except ValueError:
         raise ValueError("Basic must be followed by user:password in UTF-8 and base64") from None
     if password.startswith(API_KEY_PREFIX):
-        return replace(trust, token=password)
+        return replace(tls_settings, token=password)
     if not (user and password):
         raise ValueError("Basic needs a user and a password, or an API key as the password")
-    return replace(trust, user=user, password=password)
+    return replace(tls_settings, user=user, password=password)

@@ -35,39 +35,46 @@ def decode_body(body: bytes) -> dict[str, Any]:
 
 
 def typed_field(
-    fields: Mapping[str, Any], name: str, kind: type[ValueT], code: ConfluentErrorCode
+    fields: Mapping[str, Any],
+    name: str,
+    expected_type: type[ValueT],
+    error_code: ConfluentErrorCode,
 ) -> ValueT | None:
     """Return a field of a JSON request, or None if it is absent or null.
 
-    Raises RestError with `code` if the field is not of the type `kind`.
+    Raises RestError with `error_code` if the field is not of the type `expected_type`.
     """
     value = fields.get(name)
     if value is None or (
-        type(value) is kind and (not isinstance(value, str) or is_utf8_encodable(value))
+        type(value) is expected_type and (not isinstance(value, str) or is_utf8_encodable(value))
     ):
         return value
-    raise RestError(code, f'The field "{name}" must be {_TYPE_NAMES[kind]}.')
+    raise RestError(error_code, f'The field "{name}" must be {_TYPE_NAMES[expected_type]}.')
 
 
 def choice_field(
-    fields: Mapping[str, Any], name: str, choices: tuple[str, ...], code: ConfluentErrorCode
+    fields: Mapping[str, Any], name: str, choices: tuple[str, ...], error_code: ConfluentErrorCode
 ) -> str | None:
     """Return a request's field in upper case, or None. Raises RestError unless it is one of `choices`."""
-    value = typed_field(fields, name, str, code)
+    value = typed_field(fields, name, str, error_code)
     if value is not None and value.upper() not in choices:
         error_message = f'The field "{name}" is {value[:50]!r}. Use one of {", ".join(choices)}.'
-        raise RestError(code, error_message)
+        raise RestError(error_code, error_message)
     return value and value.upper()
 
 
-def number_field(fields: Mapping[str, Any], name: str, code: ConfluentErrorCode) -> int | None:
+def number_field(
+    fields: Mapping[str, Any], name: str, error_code: ConfluentErrorCode
+) -> int | None:
     """Return a request's field that holds a schema id or a version number, or None if it has none.
 
     -1 and 0 also give None, because clients send them for "none" and for "the latest".
     """
-    value = typed_field(fields, name, int, code)
+    value = typed_field(fields, name, int, error_code)
     if value is not None and not -1 <= value <= ID_AND_VERSION_MAX:
-        raise RestError(code, f'The field "{name}" must be between 1 and {ID_AND_VERSION_MAX}.')
+        raise RestError(
+            error_code, f'The field "{name}" must be between 1 and {ID_AND_VERSION_MAX}.'
+        )
     return value if value and value > 0 else None
 
 

@@ -15,7 +15,7 @@ from streamlog.gateways.registry.errors import ConfluentErrorCode, RestError
 from streamlog.model.subjects import ALL_SUBJECTS, ID_AND_VERSION_MAX
 
 ItemT = TypeVar("ItemT")
-_INTEGER: Final = re.compile(r"-?[0-9]{1,10}")
+_INTEGER_PATTERN: Final = re.compile(r"-?[0-9]{1,10}")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +42,7 @@ class RegistryCall:
         text = self.path_variables["version"]
         if text.lower() in ("latest", "-1"):
             return "latest"
-        if _INTEGER.fullmatch(text) and 1 <= int(text) <= ID_AND_VERSION_MAX:
+        if _INTEGER_PATTERN.fullmatch(text) and 1 <= int(text) <= ID_AND_VERSION_MAX:
             return int(text)
         error_message = f'The version is {text[:50]!r}. Give a number from 1 to {ID_AND_VERSION_MAX}, or "latest".'
         raise RestError(ConfluentErrorCode.INVALID_VERSION, error_message)
@@ -51,7 +51,7 @@ class RegistryCall:
     def schema_id(self) -> int:
         """The schema id in the URL's path."""
         text = self.path_variables["id"]
-        if _INTEGER.fullmatch(text) and 0 <= int(text) <= ID_AND_VERSION_MAX:
+        if _INTEGER_PATTERN.fullmatch(text) and 0 <= int(text) <= ID_AND_VERSION_MAX:
             return int(text)
         raise RestError(ConfluentErrorCode.SCHEMA_NOT_FOUND, f"No schema has the id {text[:50]!r}.")
 
@@ -61,25 +61,25 @@ class RegistryCall:
 
         Raises RestError for an unsupported format.
         """
-        if (name := self.query.get("format", "").lower()) in ("", "default", "serialized"):
-            return name == "serialized"
+        if (format_name := self.query.get("format", "").lower()) in ("", "default", "serialized"):
+            return format_name == "serialized"
         error_message = (
-            f'The format {name[:50]!r} is not supported. Leave it out, or use "serialized".'
+            f'The format {format_name[:50]!r} is not supported. Leave it out, or use "serialized".'
         )
         raise RestError(ConfluentErrorCode.BAD_REQUEST, error_message)
 
-    def has_flag(self, *names: str) -> bool:
+    def has_flag(self, *parameter_names: str) -> bool:
         """Return whether any of these query parameters is set to "true"."""
-        return any(self.query.get(name, "").lower() == "true" for name in names)
+        return any(self.query.get(name, "").lower() == "true" for name in parameter_names)
 
     def paginate(self, results: Sequence[ItemT]) -> Sequence[ItemT]:
         """Return the part of a list that `offset` and `limit` select."""
-        texts = self.query.get("offset", "0"), self.query.get("limit", "-1")
-        if not all(map(_INTEGER.fullmatch, texts)):
+        offset_and_limit_texts = self.query.get("offset", "0"), self.query.get("limit", "-1")
+        if not all(map(_INTEGER_PATTERN.fullmatch, offset_and_limit_texts)):
             raise RestError(
                 ConfluentErrorCode.BAD_REQUEST, "The offset and the limit must be whole numbers."
             )
-        offset, limit = map(int, texts)
+        offset, limit = map(int, offset_and_limit_texts)
         return results[max(offset, 0) :][: limit if limit > 0 else None]
 
     def paginate_versions(self, versions: list[SubjectVersion]) -> Sequence[SubjectVersion]:
@@ -202,10 +202,10 @@ async def _delete_subject(call: RegistryCall) -> object:
 
 
 async def _delete_version(call: RegistryCall) -> object:
-    (number,) = await call.admin.delete_subject(
+    (deleted_version,) = await call.admin.delete_subject(
         call.subject, version=call.version, permanent=call.has_flag("permanent")
     )
-    return number
+    return deleted_version
 
 
 async def _check_compatibility(call: RegistryCall) -> object:
@@ -219,24 +219,29 @@ async def _check_compatibility(call: RegistryCall) -> object:
 
 
 async def _read_subject_config(
-    call: RegistryCall, code: ConfluentErrorCode, *names: str
+    call: RegistryCall, error_code: ConfluentErrorCode, *setting_names: str
 ) -> SubjectConfig:
     """Return the effective settings of the request's subject.
 
-    Raises RestError with `code` if the subject overrides none of the settings `names`, unless the
+    Raises RestError with `error_code` if the subject overrides none of the settings `setting_names`, unless the
     request accepts the global defaults.
     """
     config = await call.admin.get_subject_config(call.subject)
-    inherits = call.subject == ALL_SUBJECTS or call.has_flag("defaultToGlobal")
-    if not inherits and not any(name in config.overridden for name in names):
-        raise RestError(code, f"Subject {call.subject!r} has no {names[0]} setting of its own.")
+    accepts_global_defaults = call.subject == ALL_SUBJECTS or call.has_flag("defaultToGlobal")
+    if not accepts_global_defaults and not any(name in config.overridden for name in setting_names):
+        raise RestError(
+            error_code, f"Subject {call.subject!r} has no {setting_names[0]} setting of its own."
+        )
     return config
 
 
 def _config_json(config: SubjectConfig) -> object:
-    normalize = {"normalize": config.normalize}
-    is_shown = config.normalize or "normalize" in config.overridden
-    return {"compatibilityLevel": config.compatibility, **(normalize if is_shown else {})}
+    normalize_field = {"normalize": config.normalize}
+    should_include_normalize = config.normalize or "normalize" in config.overridden
+    return {
+        "compatibilityLevel": config.compatibility,
+        **(normalize_field if should_include_normalize else {}),
+    }
 
 
 async def _get_config(call: RegistryCall) -> object:

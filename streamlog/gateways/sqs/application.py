@@ -83,7 +83,7 @@ ACTIONS: Final[Mapping[str, Mapping[str, Action]]] = {
 }
 
 
-class _HttpExchange:
+class _HttpRequestState:
     """One HTTP request, and the state that is collected while it is handled."""
 
     def __init__(self, request: Request) -> None:
@@ -91,11 +91,14 @@ class _HttpExchange:
         self.body = bytearray()
         self.signature = signatures.parse_authorization(request.headers.get("authorization", ""))
         self.account, self.charged_bytes = ANONYMOUS, 0
-        """The account whose share of memory the body counts against, and the bytes counted."""
+        """Who the request body's memory is charged to, and how many bytes are charged.
+
+        The account is a user or, until the signature is verified, the claimed user with its IP address.
+        """
         self.address = request.client.host if request.client else ""
         self.target = request.headers.get("x-amz-target", "")
-        signed_for = self.signature.service if self.signature else ""
-        self.service = signed_for if signed_for in ACTIONS and not self.target else SQS
+        signed_service = self.signature.service if self.signature else ""
+        self.service = signed_service if signed_service in ACTIONS and not self.target else SQS
         self.action = self.target.removeprefix("AmazonSQS.")
 
     def response(self, result: ActionResult | AwsError) -> Response:
@@ -113,18 +116,20 @@ class SqsApplication:
     """
 
     def __init__(self, keys: GatewayKeys, connections_max: int = CONNECTIONS_MAX) -> None:
-        report = asyncio.get_running_loop().call_exception_handler
+        report_exception = asyncio.get_running_loop().call_exception_handler
         self._keys = keys
-        self._tasks = Tasks(lambda error: report({"message": "a task failed", "exception": error}))
+        self._tasks = Tasks(
+            lambda error: report_exception({"message": "a task failed", "exception": error})
+        )
         self._log = GatewayLog()
         self._move_tasks = LocalMoveTasks()
         self._fan_out = SnsFanOut(keys, self._tasks, self._log)
-        for task in (
+        for coroutine in (
             keys.reload_forever(),
             self._log.flush_forever(),
             self._fan_out.sweep_forever(),
         ):
-            self._tasks.start(task)
+            self._tasks.start(coroutine)
         self._body_memory_limit = SharedLimit(BUFFERED_BYTES_MAX)
         # A request in progress, such as a long poll, keeps its connection. Even with the reserve,
         # some connections must be left over, so that a new caller can be identified.
@@ -142,51 +147,55 @@ class SqsApplication:
                 await self._fan_out.save_all_positions()
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
-        exchange = _HttpExchange(Request(scope, receive))
+        http_exchange = _HttpRequestState(Request(scope, receive))
         try:
             if scope["path"] == "/health":
                 response: Response = PlainTextResponse("ok\n")
             else:
-                response = exchange.response(await self._handle_request(exchange))
+                response = http_exchange.response(await self._handle_request(http_exchange))
         except (AwsError, ClientError) as error:
             if (aws_error := as_aws_error(error)).name in _LOGIN_ERROR_NAMES:
-                self._log_refused_login(exchange, aws_error)
-            response = exchange.response(aws_error)
+                self._log_refused_login(http_exchange, aws_error)
+            response = http_exchange.response(aws_error)
         except ClientDisconnect:
             return
         except Exception:
-            defect = AwsError("InternalFailure", "The gateway failed. See its log for details.")
-            await exchange.response(defect)(scope, receive, send)
+            internal_error = AwsError(
+                "InternalFailure", "The gateway failed. See its log for details."
+            )
+            await http_exchange.response(internal_error)(scope, receive, send)
             raise
         finally:
-            self._body_memory_limit.release(exchange.account, exchange.charged_bytes)
+            self._body_memory_limit.release(http_exchange.account, http_exchange.charged_bytes)
         await response(scope, receive, send)
 
-    async def _handle_request(self, exchange: _HttpExchange) -> ActionResult:
-        signature = await self._authenticate(exchange)
+    async def _handle_request(self, http_exchange: _HttpRequestState) -> ActionResult:
+        signature = await self._authenticate(http_exchange)
         store = self._keys.store_for(signature.key_id)
         user = await store.identify_user() if self._keys.verifies_signatures else ANONYMOUS
-        self._charge_body_memory(exchange, user)
+        self._charge_body_memory(http_exchange, user)
         if not self._concurrent_request_limit.may_take(user):
             error_message = f"The gateway has too many requests in progress{self._concurrent_request_limit.describe_user_share(user)}."
             raise AwsError("RequestThrottled", error_message)
         with self._concurrent_request_limit.holding(user):
-            return await self._run_action(exchange, signature, store)
+            return await self._run_action(http_exchange, signature, store)
 
     async def _run_action(
-        self, exchange: _HttpExchange, signature: AwsSignature, store: ResourceStore
+        self, http_exchange: _HttpRequestState, signature: AwsSignature, store: ResourceStore
     ) -> ActionResult:
-        request = exchange.request
-        if exchange.target:
-            values = protocols.decode_json(bytes(exchange.body))
+        request = http_exchange.request
+        if http_exchange.target:
+            raw_parameters = protocols.decode_json(bytes(http_exchange.body))
         else:
-            values = await _decode_form(store, request.scope["query_string"] + b"&" + exchange.body)
-            exchange.action = AwsParameters(values).text("Action")
-            exchange.service = protocols.SERVICE_BY_API_VERSION.get(
-                AwsParameters(values).text("Version"), exchange.service
+            raw_parameters = await _decode_form(
+                store, request.scope["query_string"] + b"&" + http_exchange.body
             )
-        service = exchange.service
-        action = exchange.action
+            http_exchange.action = AwsParameters(raw_parameters).text("Action")
+            http_exchange.service = protocols.SERVICE_BY_API_VERSION.get(
+                AwsParameters(raw_parameters).text("Version"), http_exchange.service
+            )
+        service = http_exchange.service
+        action = http_exchange.action
         if not action:
             raise AwsError(
                 "MissingAction", "This is streamlog's gateway for SQS and SNS; name an Action."
@@ -198,7 +207,7 @@ class SqsApplication:
         call = AwsCall(
             service,
             action,
-            AwsParameters(values),
+            AwsParameters(raw_parameters),
             store,
             key_id=signature.key_id[:128] or ACCOUNT,
             region=signature.region,
@@ -211,35 +220,35 @@ class SqsApplication:
         )
         return await ACTIONS[service][action](call)
 
-    def _log_refused_login(self, exchange: _HttpExchange, error: AwsError) -> None:
+    def _log_refused_login(self, http_exchange: _HttpRequestState, error: AwsError) -> None:
         """Log a refused login with the caller's address.
 
         The cluster's audit log either lacks the attempt, or has only the gateway's address.
         """
-        key_id = exchange.signature.key_id if exchange.signature else ""
+        key_id = http_exchange.signature.key_id if http_exchange.signature else ""
         self._log.warn(
             "login_refused",
-            exchange.address,
-            address=exchange.address,
-            forwarded_for=exchange.request.headers.get("x-forwarded-for", ""),
+            http_exchange.address,
+            address=http_exchange.address,
+            forwarded_for=http_exchange.request.headers.get("x-forwarded-for", ""),
             # A caller who has swapped the id and the secret must not have the secret logged.
             key_id=key_id if re.fullmatch("[0-9a-f]{16}|", key_id) else "(not a key id)",
             reason=error.name,
         )
 
-    async def _authenticate(self, exchange: _HttpExchange) -> AwsSignature:
+    async def _authenticate(self, http_exchange: _HttpRequestState) -> AwsSignature:
         """Read a request's body, and verify its AWS signature. Raises AwsError.
 
         A request with no signature or an unknown key is refused before its body is read.
         """
-        request = exchange.request
-        signature = exchange.signature
+        request = http_exchange.request
+        signature = http_exchange.signature
         if not self._keys.verifies_signatures:
             # Otherwise any web page could call a gateway on its visitor's machine.
             if request.method != "POST" or "origin" in request.headers:
                 error_message = "Without signatures, the gateway accepts only POST, and no requests from browsers."
                 raise AwsError("AccessDenied", error_message)
-            await self._read_body(exchange, ANONYMOUS)
+            await self._read_body(http_exchange, ANONYMOUS)
             return signature or _ANONYMOUS_SIGNATURE
         if signature is None:
             error_name = (
@@ -252,48 +261,48 @@ class SqsApplication:
                 "Sign the request with Signature Version 4, in the header Authorization.",
             )
         secret = self._keys.secret_of(signature.key_id)
-        scope = request.scope
+        asgi_scope = request.scope
         # Anyone can name a key. Until the signature is checked, that must not use its user's share.
         claimed_user = self._keys.store_for(signature.key_id).user or signature.key_id
-        await self._read_body(exchange, f"{claimed_user} at {exchange.address}")
+        await self._read_body(http_exchange, f"{claimed_user} at {http_exchange.address}")
         request_parts = (
-            scope["raw_path"],
-            scope["query_string"],
-            scope["headers"],
-            bytes(exchange.body),
+            asgi_scope["raw_path"],
+            asgi_scope["query_string"],
+            asgi_scope["headers"],
+            bytes(http_exchange.body),
         )
         signatures.verify(
             signature, SignedRequest(request.method, *request_parts), secret, time.time()
         )
         return signature
 
-    async def _read_body(self, exchange: _HttpExchange, account: str) -> None:
-        async for chunk in exchange.request.stream():
-            if len(exchange.body) + len(chunk) > BODY_BYTES_MAX:
+    async def _read_body(self, http_exchange: _HttpRequestState, account: str) -> None:
+        async for chunk in http_exchange.request.stream():
+            if len(http_exchange.body) + len(chunk) > BODY_BYTES_MAX:
                 raise AwsError(
                     "RequestEntityTooLarge", f"A request may have at most {BODY_BYTES_MAX} bytes."
                 )
-            exchange.body += chunk
-            self._charge_body_memory(exchange, account)
+            http_exchange.body += chunk
+            self._charge_body_memory(http_exchange, account)
 
-    def _charge_body_memory(self, exchange: _HttpExchange, account: str) -> None:
+    def _charge_body_memory(self, http_exchange: _HttpRequestState, account: str) -> None:
         """Charge the request body's current size to an account's share of the gateway's memory.
 
         This replaces the earlier charge for the request. Raises AwsError if the share is exceeded.
         """
-        self._body_memory_limit.release(exchange.account, exchange.charged_bytes)
-        exchange.account = account
-        exchange.charged_bytes = 0
-        size_bytes = len(exchange.body) - (
+        self._body_memory_limit.release(http_exchange.account, http_exchange.charged_bytes)
+        http_exchange.account = account
+        http_exchange.charged_bytes = 0
+        bytes_to_charge = len(http_exchange.body) - (
             SMALL_BODY_BYTES if self._keys.verifies_signatures else 0
         )
-        if size_bytes > 0:
-            if not self._body_memory_limit.may_take(account, size_bytes):
+        if bytes_to_charge > 0:
+            if not self._body_memory_limit.may_take(account, bytes_to_charge):
                 raise AwsError(
                     "ServiceUnavailable", "The gateway holds too many requests; try again."
                 )
-            self._body_memory_limit.take(account, size_bytes)
-            exchange.charged_bytes = size_bytes
+            self._body_memory_limit.take(account, bytes_to_charge)
+            http_exchange.charged_bytes = bytes_to_charge
 
 
 async def _decode_form(store: ResourceStore, form: bytes) -> dict[str, Any]:

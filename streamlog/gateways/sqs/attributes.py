@@ -1,6 +1,7 @@
-"""Defines the attributes that can be set, and validates their values.
+"""Defines the settable attributes of SQS queues, SNS topics and subscriptions, and validates them.
 
-A rule returns a value in its stored form, or raises ValueError with the allowed values.
+An `AttributeRule` is a function that returns a value in its stored form, or raises ValueError with
+the allowed values.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ VISIBILITY_S_MAX: Final = 12 * 3_600
 DELAY_S_MAX: Final = 900
 WAIT_S_MAX: Final = 20
 DEFAULT_MAX_RECEIVE_COUNT: Final = 10
-"""The default of maxReceiveCount."""
+"""How often a message is received before it is dead-lettered, if RedrivePolicy has no maxReceiveCount."""
 
 
 def _number_validator(minimum: int, maximum: int) -> AttributeRule:
@@ -72,17 +73,21 @@ def _validate_redrive_allow_policy(value: str) -> str:
         return ""
     policy = parse_json(value)
     permission = policy.get("redrivePermission")
-    sources = policy.get("sourceQueueArns")
-    if permission == "byQueue" and isinstance(sources, list) and 1 <= len(sources) <= 10:
+    source_queue_arns = policy.get("sourceQueueArns")
+    if (
+        permission == "byQueue"
+        and isinstance(source_queue_arns, list)
+        and 1 <= len(source_queue_arns) <= 10
+    ):
         return value
-    if permission in ("allowAll", "denyAll") and not sources:
+    if permission in ("allowAll", "denyAll") and not source_queue_arns:
         return value
     raise ValueError(
         "Its redrivePermission is allowAll, denyAll, or byQueue with 1 to 10 sourceQueueArns"
     )
 
 
-_BOOLEAN: Final = _choice_validator("true", "false")
+_BOOLEAN_VALIDATOR: Final = _choice_validator("true", "false")
 QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
     "DelaySeconds": _number_validator(0, DELAY_S_MAX),
     "MaximumMessageSize": _number_validator(1_024, MESSAGE_BYTES_MAX),
@@ -94,12 +99,12 @@ QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
     "Policy": _compact_json_object,
     "KmsMasterKeyId": str,
     "KmsDataKeyReusePeriodSeconds": _number_validator(60, 86_400),
-    "SqsManagedSseEnabled": _BOOLEAN,
-    "FifoQueue": _BOOLEAN,
+    "SqsManagedSseEnabled": _BOOLEAN_VALIDATOR,
+    "FifoQueue": _BOOLEAN_VALIDATOR,
 }
 FIFO_QUEUE_RULES: Final[Mapping[str, AttributeRule]] = {
     **QUEUE_RULES,
-    "ContentBasedDeduplication": _BOOLEAN,
+    "ContentBasedDeduplication": _BOOLEAN_VALIDATOR,
     "DeduplicationScope": _choice_validator("queue", "messageGroup"),
     "FifoThroughputLimit": _choice_validator("perQueue", "perMessageGroupId"),
 }
@@ -111,7 +116,7 @@ TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
     "KmsMasterKeyId": str,
     "SignatureVersion": _choice_validator("1", "2"),
     "TracingConfig": _choice_validator("PassThrough", "Active"),
-    "FifoTopic": _BOOLEAN,
+    "FifoTopic": _BOOLEAN_VALIDATOR,
     **{
         protocol + feedback: str
         for protocol in ("Application", "Firehose", "HTTP", "Lambda", "SQS")
@@ -124,11 +129,11 @@ TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
 }
 FIFO_TOPIC_RULES: Final[Mapping[str, AttributeRule]] = {
     **TOPIC_RULES,
-    "ContentBasedDeduplication": _BOOLEAN,
+    "ContentBasedDeduplication": _BOOLEAN_VALIDATOR,
     "FifoThroughputScope": _choice_validator("Topic", "MessageGroup"),
 }
 SUBSCRIPTION_RULES: Final[Mapping[str, AttributeRule]] = {
-    "RawMessageDelivery": _BOOLEAN,
+    "RawMessageDelivery": _BOOLEAN_VALIDATOR,
     "FilterPolicy": _validate_json_object,
     "FilterPolicyScope": _choice_validator("MessageAttributes", "MessageBody"),
     "RedrivePolicy": _validate_dead_letter_target,
@@ -138,7 +143,9 @@ SUBSCRIPTION_RULES: Final[Mapping[str, AttributeRule]] = {
 
 
 def validate_attributes(
-    rules: Mapping[str, AttributeRule], requested_values: Mapping[str, str], service: str
+    validators_by_attribute: Mapping[str, AttributeRule],
+    requested_values: Mapping[str, str],
+    service: str,
 ) -> dict[str, str]:
     """Validate the attributes of a queue, topic or subscription, and return them normalized.
 
@@ -146,14 +153,14 @@ def validate_attributes(
     """
     normalized_values = {}
     for name, value in requested_values.items():
-        if name not in rules:
+        if name not in validators_by_attribute:
             error_name = "InvalidAttributeName" if service == SQS else "InvalidParameter"
             raise AwsError(error_name, f"Unknown Attribute {name:.300}.")
         try:
-            normalized_values[name] = rules[name](value)
-        except ValueError as refusal:
+            normalized_values[name] = validators_by_attribute[name](value)
+        except ValueError as validation_error:
             raise AwsError(
                 "InvalidAttributeValue" if service == SQS else "InvalidParameter",
-                f"Invalid value for the parameter {name}: {value:.300}. {refusal}.",
+                f"Invalid value for the parameter {name}: {value:.300}. {validation_error}.",
             ) from None
     return normalized_values

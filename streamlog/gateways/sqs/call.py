@@ -99,11 +99,11 @@ class AwsCall:
         """
         try:
             previous_page_key = urlsafe_b64decode(
-                token := self.parameters.text("NextToken")
+                page_token := self.parameters.text("NextToken")
             ).decode()
         except ValueError:
             raise invalid_parameter(
-                "NextToken", token, "It must come from an earlier response"
+                "NextToken", page_token, "It must come from an earlier response"
             ) from None
         keys = sorted(key for key in items_by_key if key > previous_page_key)
         next_token = (
@@ -111,9 +111,9 @@ class AwsCall:
         )
         return [items_by_key[key] for key in keys[:page_size]], next_token
 
-    def batch_entries(self, name: str = "Entries") -> dict[str, AwsParameters]:
+    def batch_entries(self, parameter_name: str = "Entries") -> dict[str, AwsParameters]:
         """Validate the entries of a batch request, and return them by id."""
-        raw_entries = self.parameters.structures(name)
+        raw_entries = self.parameters.structures(parameter_name)
         entries = dict[str, AwsParameters]()
         if not raw_entries:
             error_message = (
@@ -144,21 +144,23 @@ class AwsCall:
     async def run_batch(
         self,
         entries: Mapping[str, AwsParameters],
-        check: Callable[[AwsParameters], T],
-        execute: Callable[[list[T]], Awaitable[Sequence[ActionResult | Failure]]],
+        validate_entry: Callable[[AwsParameters], T],
+        execute_entries: Callable[[list[T]], Awaitable[Sequence[ActionResult | Failure]]],
     ) -> ActionResult:
         """Run a batch request, and return the response that lists the successful and the failed entries.
 
-        `check` validates each entry, and `execute` gets the valid ones together.
+        `validate_entry` validates each entry, and `execute_entries` gets the valid ones together.
         """
         outcomes: dict[str, ActionResult | Failure] = {}
         valid_entries = {}
         for entry_id, entry in entries.items():
             try:
-                valid_entries[entry_id] = check(entry)
-            except AwsError as refusal:
-                outcomes[entry_id] = refusal
-        outcomes.update(zip(valid_entries, await execute([*valid_entries.values()]), strict=True))
+                valid_entries[entry_id] = validate_entry(entry)
+            except AwsError as validation_error:
+                outcomes[entry_id] = validation_error
+        outcomes.update(
+            zip(valid_entries, await execute_entries([*valid_entries.values()]), strict=True)
+        )
         successful_entries = []
         failed_entries = []
         for entry_id in entries:

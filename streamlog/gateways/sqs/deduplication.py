@@ -20,14 +20,14 @@ from streamlog.gateways.sqs.messages import AwsMessage
 from streamlog.gateways.sqs.resources import AwsResource, LabelChanges
 
 WINDOW_MS: Final = 300_000
-"""How long a topic remembers a record id."""
+"""How long a FIFO queue or topic remembers a message's deduplication id, and so drops duplicates."""
 CLOCK_MARGIN_MS: Final = 60_000
 EARLIER_EPOCHS_MAX: Final = 5
 SCOPE_ATTRIBUTES: Final = ("DeduplicationScope", "FifoThroughputScope")
 """The attributes that set the deduplication scope of a queue and of a topic."""
 _CURRENT_EPOCH_LABEL: Final = "deduplication.epoch"
 _EARLIER_EPOCHS_LABEL: Final = "deduplication.earlier"
-_STORED_EPOCH: Final = re.compile(r"([0-9a-f]*),([01]),([0-9]{1,19}),([0-9]{1,19})")
+_STORED_EPOCH_PATTERN: Final = re.compile(r"([0-9a-f]*),([01]),([0-9]{1,19}),([0-9]{1,19})")
 
 
 class DeduplicationEpoch(NamedTuple):
@@ -44,10 +44,10 @@ class DeduplicationEpoch(NamedTuple):
 
     def record_id(self, message: AwsMessage) -> str:
         """Return the record id by which the cluster deduplicates this FIFO message during this epoch."""
-        group = message.group_id if self.is_per_group else b""
-        suffix = f" {self.name}".encode() if self.name else b""
-        token = message.system["MessageDeduplicationId"].encode()
-        return sha256(token + b" " + group + suffix).hexdigest()
+        message_group_id = message.group_id if self.is_per_group else b""
+        epoch_suffix = f" {self.name}".encode() if self.name else b""
+        deduplication_id = message.system["MessageDeduplicationId"].encode()
+        return sha256(deduplication_id + b" " + message_group_id + epoch_suffix).hexdigest()
 
 
 def current_epoch(resource: AwsResource) -> DeduplicationEpoch:
@@ -62,7 +62,7 @@ def current_epoch(resource: AwsResource) -> DeduplicationEpoch:
 
 def earlier_epochs(resource: AwsResource, now_ms: int) -> list[DeduplicationEpoch]:
     """Return the past deduplication epochs whose messages may still have duplicates, oldest first."""
-    stored_epochs = _STORED_EPOCH.findall(
+    stored_epochs = _STORED_EPOCH_PATTERN.findall(
         resource.description.labels.get(_EARLIER_EPOCHS_LABEL, "")
     )
     epochs = [

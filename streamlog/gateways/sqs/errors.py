@@ -89,10 +89,10 @@ def no_queue_error() -> AwsError:
     return AwsError("QueueDoesNotExist", "The specified queue does not exist.")
 
 
-async def result_or_error(call: Awaitable[T]) -> T | ClientError:
+async def result_or_error(awaitable: Awaitable[T]) -> T | ClientError:
     """Await a call, and return its result, or the ClientError that it raised."""
     try:
-        return await call
+        return await awaitable
     except ClientError as error:
         return error
 
@@ -108,15 +108,15 @@ def as_aws_error(error: AwsError | ClientError) -> AwsError:
     if error.reason in (Reason.UNKNOWN_QUEUE.name, Reason.UNKNOWN_TOPIC.name):
         return no_queue_error()
     if isinstance(error, PermissionDenied):
-        name = "AccessDenied"
+        error_name = "AccessDenied"
     elif isinstance(error, AuthenticationFailed):
-        name = "InvalidClientTokenId"
+        error_name = "InvalidClientTokenId"
     elif error.reason == Reason.QUOTA_EXCEEDED.name:
-        name = "RequestThrottled"
+        error_name = "RequestThrottled"
     elif error.code == INVALID_ARGUMENT:
-        name = "InvalidParameterValue"
+        error_name = "InvalidParameterValue"
     elif error.code == RESOURCE_EXHAUSTED and not error.retriable:
-        name = "OverLimit"
+        error_name = "OverLimit"
     else:
-        name = "ServiceUnavailable"
-    return AwsError(name, str(error))
+        error_name = "ServiceUnavailable"
+    return AwsError(error_name, str(error))

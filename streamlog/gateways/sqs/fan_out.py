@@ -1,8 +1,9 @@
-"""Keeps the subscriptions of all SNS topics up to date with their topics' logs (ADR 48).
+"""Copies the messages of all SNS topics to their subscribed SQS queues (ADR 48).
 
-Each subscription has a `SubscriptionDeliverer`. Publish wakes these and waits briefly for them. In addition, every
-gateway sweeps the topics every few seconds. A sweep delivers what a stopped gateway left behind,
-retries blocked subscriptions, and stores the delivery positions in the topic's labels.
+Each subscription has a `SubscriptionDeliverer`. Publish wakes these and waits briefly for them. In
+addition, every gateway scans all topics every few seconds, which is called a *sweep*. A sweep
+delivers what a stopped gateway left behind, retries blocked subscriptions, and saves each
+subscription's delivery offset in the labels (key-value pairs) of the queue behind the SNS topic.
 
 Invariant: nothing that happens to a subscription raises an error in Publish.
 """
@@ -31,14 +32,23 @@ from streamlog.gateways.sqs.subscription_labels import (
 )
 
 PUBLISH_WAIT_S: Final = 2.0
-"""How long Publish waits for its copies. It does not wait for a subscription that is late already."""
+"""How long Publish waits for its messages to reach the subscribed queues.
+
+It does not wait for a subscription that is already lagging.
+"""
 SWEEP_INTERVAL_S: Final = 3.0
-USER_GAP_S: Final = 0.02
-"""The pause between two users' parts of a sweep, which bounds its cost with many keys."""
+SWEEP_PAUSE_BETWEEN_USERS_S: Final = 0.02
+"""The pause between two users in the periodic scan of SNS topics for undelivered messages.
+
+The scan runs once for each user, so the pause bounds its cost when there are many API keys.
+"""
 SAVE_TIMEOUT_S: Final = 3.0
-"""The time limit for storing positions."""
+"""The time limit for saving the delivery offsets of SNS subscriptions in the cluster."""
 TOPIC_IDLE_S: Final = 600.0
-"""The time after which an unlisted topic is dropped from memory, and an idle one is checked again."""
+"""How long the periodic scan for undelivered messages skips an SNS topic that has not changed.
+
+A topic that the cluster has not listed for this long is also dropped from the gateway's memory.
+"""
 _NO_OWNER_PROBLEM: Final = (
     "The subscription has no owner, so each Publish delivers with the publisher's permissions, and"
     " concurrent messages may arrive out of order. Messages that a publisher may not send to the queue"
@@ -53,7 +63,10 @@ class _TopicState:
     created_at_ms: int
     deliverers: dict[str, SubscriptionDeliverer] = field(default_factory=dict)
     idle_fingerprint: object = None
-    """The topic's end and the gateway's logins when a sweep last found nothing to do."""
+    """The topic's end offset and `GatewayKeys.version` when a periodic scan last found nothing to deliver.
+
+    While both stay the same, the topic is scanned only rarely. None means that work may remain.
+    """
     swept_at_s: float = -SWEEP_INTERVAL_S
     listed_at_s: float = field(default_factory=time.monotonic)
 
@@ -68,7 +81,7 @@ class SnsFanOut:
         self._keys = keys
         self._tasks = tasks
         self._log = log
-        self._topics: dict[str, _TopicState] = {}
+        self._states_by_topic: dict[str, _TopicState] = {}
         self._stores_with_running_sweep: set[ResourceStore] = set()
 
     async def deliver_published(
@@ -142,19 +155,19 @@ class SnsFanOut:
                 if store not in self._stores_with_running_sweep:
                     self._stores_with_running_sweep.add(store)
                     self._tasks.start(self._sweep_topics_of_login(store))
-                    await asyncio.sleep(USER_GAP_S)
+                    await asyncio.sleep(SWEEP_PAUSE_BETWEEN_USERS_S)
             await asyncio.sleep(SWEEP_INTERVAL_S)
             idle_cutoff_s = time.monotonic() - TOPIC_IDLE_S
-            self._topics = {
+            self._states_by_topic = {
                 topic_name: topic_state
-                for topic_name, topic_state in self._topics.items()
+                for topic_name, topic_state in self._states_by_topic.items()
                 if topic_state.listed_at_s > idle_cutoff_s
             }
 
     async def save_all_positions(self) -> None:
         """Save every subscription's delivery offset, so that the next gateway delivers nothing twice."""
         await asyncio.gather(
-            *(self._save_positions(topic_state) for topic_state in self._topics.values())
+            *(self._save_positions(topic_state) for topic_state in self._states_by_topic.values())
         )
 
     async def _sweep_topics_of_login(self, store: ResourceStore) -> None:
@@ -169,22 +182,22 @@ class SnsFanOut:
         finally:
             self._stores_with_running_sweep.discard(store)
 
-    async def _sweep_topic(self, store: ResourceStore, name: str, end_offset: int) -> None:
-        fingerprint = end_offset, self._keys.version
-        if topic_state := self._topics.get(name):
+    async def _sweep_topic(self, store: ResourceStore, topic_name: str, end_offset: int) -> None:
+        end_offset_and_keys_version = end_offset, self._keys.version
+        if topic_state := self._states_by_topic.get(topic_name):
             topic_state.listed_at_s = time.monotonic()
             if topic_state.listed_at_s - topic_state.swept_at_s < (
                 TOPIC_IDLE_S
-                if topic_state.idle_fingerprint == fingerprint
+                if topic_state.idle_fingerprint == end_offset_and_keys_version
                 else SWEEP_INTERVAL_S / 2
             ):
                 return
-        if (topic := await store.describe(name)) is None:
+        if (topic := await store.describe(topic_name)) is None:
             return
-        if labels := masked_endpoint_labels(topic):
+        if unsaved_endpoint_labels := masked_endpoint_labels(topic):
             with suppress(PermissionDenied):  # The sweep of another user may be allowed to.
-                await store.alter(topic, labels)
-                labels = {}
+                await store.alter(topic, unsaved_endpoint_labels)
+                unsaved_endpoint_labels = {}
         topic_state = self._topic_state(topic)
         subscriptions = subscriptions_of(topic)
         confirmed_subscriptions = [
@@ -197,7 +210,7 @@ class SnsFanOut:
             ):
                 del topic_state.deliverers[subscription_id]
         topic_state.swept_at_s = time.monotonic()
-        topic_state.idle_fingerprint = fingerprint
+        topic_state.idle_fingerprint = end_offset_and_keys_version
         for subscription in confirmed_subscriptions:
             deliverer = self._deliverer_for(topic, subscription)
             if subscription.owner or await self._keys.stores_of_owner(""):
@@ -206,16 +219,16 @@ class SnsFanOut:
                     topic_state.idle_fingerprint = None
         if not await self._save_positions(topic_state):
             topic_state.idle_fingerprint = None
-        if labels:
+        if unsaved_endpoint_labels:
             topic_state.swept_at_s = -TOPIC_IDLE_S
 
-    async def _save_positions(self, topic: _TopicState) -> bool:
+    async def _save_positions(self, topic_state: _TopicState) -> bool:
         """Save the delivery offsets of a topic's subscriptions, each with its owner's login.
 
         Return whether all were saved.
         """
         deliverers_by_store: dict[ResourceStore, list[SubscriptionDeliverer]] = {}
-        for deliverer in [*topic.deliverers.values()]:
+        for deliverer in [*topic_state.deliverers.values()]:
             with suppress(DeliveryBlocked):
                 deliverers_by_store.setdefault(await deliverer.owner_store(), []).append(deliverer)
         return all(
@@ -252,10 +265,10 @@ class SnsFanOut:
         return not denial_reason
 
     def _topic_state(self, topic: AwsResource) -> _TopicState:
-        topic_state = self._topics.get(topic.stored_name)
+        topic_state = self._states_by_topic.get(topic.stored_name)
         created_at_ms = topic.description.created_at_ms
         if topic_state is None or topic_state.created_at_ms != created_at_ms:
-            topic_state = self._topics[topic.stored_name] = _TopicState(created_at_ms)
+            topic_state = self._states_by_topic[topic.stored_name] = _TopicState(created_at_ms)
         return topic_state
 
     def _deliverer_for(

@@ -43,12 +43,12 @@ class _CompiledPolicy(NamedTuple):
     combinations: int
 
 
-def compile_policy(text: str, *, on_body: bool) -> FilterPredicate:
+def compile_policy(policy_json: str, *, on_body: bool) -> FilterPredicate:
     """Compile a filter policy to a predicate. Raises AwsError if the policy is invalid.
 
     The predicate takes a parsed body, or the result of `attribute_values` for a message's attributes.
     """
-    policy = _compile_object(parse_json(text), on_body, level=1, depth=1)
+    policy = _compile_object(parse_json(policy_json), on_body, level=1, depth=1)
     if policy.keys > KEYS_MAX:
         raise _invalid_policy_error(f"Filter policy can not have more than {KEYS_MAX} keys")
     if policy.combinations > COMBINATIONS_MAX:
@@ -93,13 +93,15 @@ def _compile_key(
     key: str, key_policy: object, on_body: bool, level: int, depth: int
 ) -> _CompiledPolicy:
     if key == "$or" and isinstance(key_policy, list) and len(key_policy) > 1:
-        choices = [
+        alternative_filters = [
             _compile_object(alternative, on_body, level, depth + 1) for alternative in key_policy
         ]
         return _CompiledPolicy(
-            lambda content: any(choice.test(content) for choice in choices),
-            max(choice.keys for choice in choices),
-            sum(choice.combinations for choice in choices),
+            lambda content: any(
+                alternative_filter.test(content) for alternative_filter in alternative_filters
+            ),
+            max(choice.keys for choice in alternative_filters),
+            sum(choice.combinations for choice in alternative_filters),
         )
     if isinstance(key_policy, dict):
         if not on_body:
@@ -112,13 +114,13 @@ def _compile_key(
         )
     if not isinstance(key_policy, list) or not key_policy:
         raise _invalid_policy_error(f'"{key:.100}" must be an object or an array that is not empty')
-    tests = list(map(_compile_condition, key_policy))
+    predicates = list(map(_compile_condition, key_policy))
     return _CompiledPolicy(
         lambda content: any(
-            test(value) for value in _values_under_key(content, key) for test in tests
+            test(value) for value in _values_under_key(content, key) for test in predicates
         ),
         1,
-        len(tests) * level,
+        len(predicates) * level,
     )
 
 
@@ -138,17 +140,17 @@ def _compile_condition(condition: object) -> FilterPredicate:
         return _compile_equality(condition)
     if len(condition) != 1:
         raise _invalid_policy_error("A match expression must have one key")
-    ((name, operand),) = condition.items()
-    if name == "exists":
+    ((operator_name, operand),) = condition.items()
+    if operator_name == "exists":
         if not isinstance(operand, bool):
             raise _invalid_policy_error("exists match pattern must be either true or false.")
         return lambda value: _is_leaf(value) == operand
-    if name == "numeric":
+    if operator_name == "numeric":
         return _compile_numeric(operand)
-    if name == "anything-but":
+    if operator_name == "anything-but":
         exclusion_tests = list(_compile_anything_but(operand))
         return lambda value: _is_leaf(value) and not any(test(value) for test in exclusion_tests)
-    return _compile_text_match(name, operand)
+    return _compile_text_match(operator_name, operand)
 
 
 def _is_leaf(value: object) -> bool:
@@ -167,17 +169,17 @@ def _compile_anything_but(operand: Any) -> Iterator[FilterPredicate]:
     if operand in ([], {}):
         raise _invalid_policy_error("anything-but must not be empty")
     if isinstance(operand, dict):
-        for name, texts in operand.items():
+        for operator_name, texts in operand.items():
             yield from (
-                _compile_text_match(name, text)
+                _compile_text_match(operator_name, text)
                 for text in (texts if isinstance(texts, list) else [texts])
             )
     else:
         yield from map(_compile_equality, operand if isinstance(operand, list) else [operand])
 
 
-def _compile_text_match(name: str, operand: object) -> FilterPredicate:
-    test_factories: dict[str, Callable[[str], Callable[[str], object]]] = {
+def _compile_text_match(operator_name: str, operand: object) -> FilterPredicate:
+    predicate_factories: dict[str, Callable[[str], Callable[[str], object]]] = {
         "prefix": lambda prefix: lambda text: text.startswith(prefix),
         "suffix": lambda suffix: lambda text: text.endswith(suffix),
         "equals-ignore-case": lambda expected_text: (
@@ -186,11 +188,11 @@ def _compile_text_match(name: str, operand: object) -> FilterPredicate:
         "wildcard": _compile_wildcard,
         "cidr": _compile_cidr,
     }
-    if name not in test_factories:
-        raise _invalid_policy_error(f"Unrecognized match type {name:.100}")
+    if operator_name not in predicate_factories:
+        raise _invalid_policy_error(f"Unrecognized match type {operator_name:.100}")
     if not isinstance(operand, str):
-        raise _invalid_policy_error(f"{name} match pattern must be a string")
-    test = test_factories[name](operand)
+        raise _invalid_policy_error(f"{operator_name} match pattern must be a string")
+    test = predicate_factories[operator_name](operand)
     return lambda value: isinstance(value, str) and bool(test(value))
 
 
@@ -202,12 +204,12 @@ def _compile_wildcard(pattern: str) -> Callable[[str], object]:
     return re.compile(translate(re.sub(r"[?\[]", r"[\g<0>]", pattern))).match
 
 
-def _compile_cidr(block: str) -> Callable[[str], bool]:
+def _compile_cidr(cidr_block: str) -> Callable[[str], bool]:
     try:
-        network = ip_network(block, strict=False)
+        network = ip_network(cidr_block, strict=False)
     except ValueError:
         raise _invalid_policy_error(
-            f"{block:.100} is not a CIDR block such as 10.0.0.0/24"
+            f"{cidr_block:.100} is not a CIDR block such as 10.0.0.0/24"
         ) from None
 
     def test(text: str) -> bool:
@@ -222,8 +224,8 @@ def _compile_cidr(block: str) -> Callable[[str], bool]:
 def _compile_numeric(operand: Any) -> FilterPredicate:
     """Compile a numeric condition, which compares numbers to five decimal places."""
     match operand:
-        case [str(sign), bound] if sign in _COMPARISONS:
-            bounds = [(sign, bound)]
+        case [str(comparison_operator), bound] if comparison_operator in _COMPARISONS:
+            bounds = [(comparison_operator, bound)]
         case [">" | ">=" as lower_operator, lower_bound, "<" | "<=" as upper_operator, upper_bound]:
             bounds = [(lower_operator, lower_bound), (upper_operator, upper_bound)]
         case _:

@@ -19,14 +19,14 @@ from streamlog.gateways.sqs.resources import SQS
 from streamlog.gateways.sqs.store import ResourceStore
 from streamlog.model.access.entries import API_KEY_PREFIX
 
-_KEY: Final = re.compile(f"{API_KEY_PREFIX}([0-9a-f]{{16}})_[0-9a-f]+")
+_API_KEY_PATTERN: Final = re.compile(f"{API_KEY_PREFIX}([0-9a-f]{{16}})_[0-9a-f]+")
 
 
 def read_keys(path: Path) -> dict[str, str]:
     """Return the file's API keys by id. Raises ValueError, whose text never quotes the file."""
     keys = {}
     for line_number, line in enumerate(read_secrets_file("the keys file", path).splitlines(), 1):
-        if match := _KEY.fullmatch(text := line.partition("#")[0].strip()):
+        if match := _API_KEY_PATTERN.fullmatch(text := line.partition("#")[0].strip()):
             keys[match[1]] = text
         elif text:
             raise ValueError(
@@ -44,11 +44,11 @@ class GatewayKeys:
     def __init__(self, path: Path | None, connect: Callable[[str | None], Client]) -> None:
         self._path = path
         self._connect = connect
-        self._secrets = read_keys(path) if path else {}
-        self._stores: dict[str | None, ResourceStore] = {}
+        self._secrets_by_key_id = read_keys(path) if path else {}
+        self._stores_by_secret: dict[str | None, ResourceStore] = {}
         self._identify_lock = asyncio.Lock()
         self.version = 0
-        """A counter that rises whenever the result of `accepted_stores` may have gained a key."""
+        """A counter that rises whenever the gateway may have gained an API key that the cluster accepts."""
 
     @property
     def verifies_signatures(self) -> bool:
@@ -57,10 +57,10 @@ class GatewayKeys:
 
     def secret_of(self, key_id: str) -> str:
         """Return the API key with this id. Raises AwsError if the file has no such key."""
-        if key_id not in self._secrets:
+        if key_id not in self._secrets_by_key_id:
             error_message = "The gateway's keys file has no such key. The access key id is the ID of slk_ID_SECRET."
             raise AwsError("InvalidClientTokenId", error_message)
-        return self._secrets[key_id]
+        return self._secrets_by_key_id[key_id]
 
     def store_for(self, key_id: str) -> ResourceStore:
         """Return the `ResourceStore` that accesses the cluster with this API key.
@@ -69,16 +69,16 @@ class GatewayKeys:
         has no such key.
         """
         secret = self.secret_of(key_id) if self.verifies_signatures else None
-        if secret not in self._stores:
-            self._stores[secret] = ResourceStore(partial(self._connect, secret), secret)
+        if secret not in self._stores_by_secret:
+            self._stores_by_secret[secret] = ResourceStore(partial(self._connect, secret), secret)
             self.version += 1
-        return self._stores[secret]
+        return self._stores_by_secret[secret]
 
     async def accepted_stores(self) -> list[ResourceStore]:
         """Return a `ResourceStore` for each API key that the cluster accepts, in the file's order."""
         stores = [
             self.store_for(key_id)
-            for key_id in (self._secrets if self.verifies_signatures else [""])
+            for key_id in (self._secrets_by_key_id if self.verifies_signatures else [""])
         ]
         for store in stores:
             if store.user is None and time.monotonic() >= store.login_retry_at_s:
@@ -108,11 +108,11 @@ class GatewayKeys:
         """
         if not self.verifies_signatures:
             await self.store_for("").list_names(SQS)
-        elif not self._secrets:
+        elif not self._secrets_by_key_id:
             raise ValueError(f"{self._path} has no key; make one with 'streamlog key create'")
         else:
             with suppress(AuthenticationFailed):  # Other keys may be good.
-                await self.store_for(next(iter(self._secrets))).list_names(SQS)
+                await self.store_for(next(iter(self._secrets_by_key_id))).list_names(SQS)
 
     async def reload_forever(self) -> None:
         """Reload the file periodically until cancelled. While it is invalid, keep the previous
@@ -122,16 +122,16 @@ class GatewayKeys:
         while self._path:
             await asyncio.sleep(REREAD_INTERVAL_MS / 1_000)
             try:
-                self._secrets = await asyncio.to_thread(read_keys, self._path)
+                self._secrets_by_key_id = await asyncio.to_thread(read_keys, self._path)
                 last_error = ""
             except ValueError as error:
                 if last_error != str(error):
                     print(f"warning: {error}; the keys stay as they were", file=sys.stderr)
                 last_error = str(error)
-            for secret in self._stores.keys() - self._secrets.values():
-                await self._stores.pop(secret).close()
+            for secret in self._stores_by_secret.keys() - self._secrets_by_key_id.values():
+                await self._stores_by_secret.pop(secret).close()
 
     async def aclose(self) -> None:
         """Close all connections."""
-        while self._stores:
-            await self._stores.popitem()[1].close()
+        while self._stores_by_secret:
+            await self._stores_by_secret.popitem()[1].close()

@@ -27,15 +27,15 @@ from streamlog.model.dead_letter import DLQ_HEADER_PREFIX, QUEUE_HEADER, parse_d
 ENCODING_ATTRIBUTE: Final = "streamlog.encoding"
 """The attribute that is set to "base64" when a value had to be encoded for SQS to carry it."""
 _SYSTEM_HEADER_PREFIX: Final = "aws."
-_NAME: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
+_ATTRIBUTE_NAME_PATTERN: Final = re.compile(r"[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*")
 _RESERVED_PREFIXES: Final = (_SYSTEM_HEADER_PREFIX, "amazon.", DLQ_HEADER_PREFIX)
-_TYPE: Final = re.compile(r"(String|Number|Binary)(\.[ -~]{1,249})?")
-_NUMBER: Final = re.compile(
+_DATA_TYPE_PATTERN: Final = re.compile(r"(String|Number|Binary)(\.[ -~]{1,249})?")
+_NUMBER_PATTERN: Final = re.compile(
     r"[+-]?([0-9]{1,200}(\.[0-9]{0,200})?|\.[0-9]{1,200})([eE][+-]?[0-9]{1,3})?"
 )
 NUMBER_DIGITS_MAX: Final = 38
 _NUMBER_RANGE: Final = Decimal("1e-128"), Decimal("1e126")
-_TOKEN: Final = re.compile("[!-~]{1,128}")
+_FIFO_ID_PATTERN: Final = re.compile("[!-~]{1,128}")
 
 
 class MessageAttribute(NamedTuple):
@@ -75,12 +75,15 @@ class AwsMessage:
 
     def headers(self) -> list[tuple[str, bytes]]:
         """Return the headers of the record that stores this message."""
-        types = {
+        types_by_attribute = {
             name: attribute.type
             for name, attribute in self.attributes.items()
             if attribute.type != "String"
         }
-        system_attributes = {**self.system, "types": json.dumps(types) if types else ""}
+        system_attributes = {
+            **self.system,
+            "types": json.dumps(types_by_attribute) if types_by_attribute else "",
+        }
         return [
             *((name, attribute.value) for name, attribute in self.attributes.items()),
             *(
@@ -110,15 +113,17 @@ def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMe
         for name, value in headers.items()
         if name.startswith(_SYSTEM_HEADER_PREFIX)
     }
-    types = parse_json(system_attributes.pop("types", "{}"))
+    types_by_attribute = parse_json(system_attributes.pop("types", "{}"))
     attributes = {
-        name: _attribute_from_header(types.get(name) if isinstance(types, dict) else None, value)
+        name: _attribute_from_header(
+            types_by_attribute.get(name) if isinstance(types_by_attribute, dict) else None, value
+        )
         for name, value in headers.items()
         if value and _is_attribute_name(name)
     }
     source_queue = headers.get(QUEUE_HEADER, b"").decode(errors="replace")
-    origin = parse_dead_letter_origin(record.headers, source_queue)
-    original_record = origin or record
+    dead_letter_origin = parse_dead_letter_origin(record.headers, source_queue)
+    original_record = dead_letter_origin or record
     id_salt = system_attributes.get("MessageDeduplicationId") or str(original_record.timestamp_ms)
     message_id = system_attributes.get("MessageId") or deterministic_uuid(
         original_record.topic, original_record.partition, original_record.offset, id_salt
@@ -128,14 +133,14 @@ def message_from_record(record: ConsumerRecord, *, is_fifo: bool) -> StoredAwsMe
         or original_record.timestamp_ms
     )
     message = AwsMessage(record.value or b"", attributes, record.key or b"", system_attributes)
-    if origin is None:
+    if dead_letter_origin is None:
         return StoredAwsMessage(message, message_id, sent_ms, "", 0)
     return StoredAwsMessage(
         message,
         message_id,
         record.timestamp_ms if is_fifo else sent_ms,
         source_queue,
-        origin.attempts,
+        dead_letter_origin.attempts,
     )
 
 
@@ -156,9 +161,12 @@ def as_text(value: bytes) -> str | None:
     return None
 
 
-def _attribute_from_header(type_: object, value: bytes) -> MessageAttribute:
+def _attribute_from_header(data_type: object, value: bytes) -> MessageAttribute:
     attribute = MessageAttribute(
-        type_ if isinstance(type_, str) and _TYPE.fullmatch(type_) else "String", value
+        data_type
+        if isinstance(data_type, str) and _DATA_TYPE_PATTERN.fullmatch(data_type)
+        else "String",
+        value,
     )
     return attribute if attribute.is_binary or as_text(value) else MessageAttribute("Binary", value)
 
@@ -166,7 +174,7 @@ def _attribute_from_header(type_: object, value: bytes) -> MessageAttribute:
 def _is_attribute_name(name: str) -> bool:
     return (
         len(name) <= 256
-        and bool(_NAME.fullmatch(name))
+        and bool(_ATTRIBUTE_NAME_PATTERN.fullmatch(name))
         and not name.lower().startswith(_RESERVED_PREFIXES)
     )
 
@@ -216,7 +224,7 @@ def _parse_attribute(
             attribute = MessageAttribute(
                 attribute.type, b64decode(parameters.text("BinaryValue"), validate=True)
             )
-    if not _TYPE.fullmatch(attribute.type):
+    if not _DATA_TYPE_PATTERN.fullmatch(attribute.type):
         error_message = (
             "has an invalid message attribute type, the set of supported type prefixes is Binary,"
             " Number, and String"
@@ -237,20 +245,22 @@ def _parse_attribute(
 
 
 def _is_number(text: str) -> bool:
-    if not _NUMBER.fullmatch(text):
+    if not _NUMBER_PATTERN.fullmatch(text):
         return False
     number, (minimum, maximum) = Decimal(text).copy_abs(), _NUMBER_RANGE
     digits = "".join(map(str, number.as_tuple().digits)).strip("0")
     return not number or (len(digits) <= NUMBER_DIGITS_MAX and minimum <= number <= maximum)
 
 
-def validated_fifo_id(parameters: AwsParameters, name: str) -> str:
+def validated_fifo_id(parameters: AwsParameters, parameter_name: str) -> str:
     """Return a validated MessageGroupId or MessageDeduplicationId, or "". Raises AwsError."""
-    if (token := parameters.text(name)) and not _TOKEN.fullmatch(token):
+    if (fifo_id := parameters.text(parameter_name)) and not _FIFO_ID_PATTERN.fullmatch(fifo_id):
         raise invalid_parameter(
-            name, token, "It may have 1 to 128 ASCII letters, digits and punctuation marks"
+            parameter_name,
+            fifo_id,
+            "It may have 1 to 128 ASCII letters, digits and punctuation marks",
         )
-    return token
+    return fifo_id
 
 
 def md5_of(body: bytes) -> str:

@@ -31,12 +31,15 @@ from streamlog.gateways.sqs.receiving import ReceivedSqsMessage, receive
 from streamlog.gateways.sqs.resources import SQS, AwsResource, name_in_arn, now_ms
 
 TASKS_KEPT_MAX: Final = 10
-PER_SECOND_MAX: Final = 500
+MOVED_MESSAGES_PER_SECOND_MAX: Final = 500
 REPORT_INTERVAL_S: Final = 2.0
 REPORT_TIMEOUT_MS: Final = 60_000
 """A task that has not reported for this long is assumed to have lost its gateway."""
 IN_FLIGHT_PAUSE_S: Final = 0.5
-"""The pause while all remaining messages are in flight or wait behind one that is."""
+"""How long a message move task pauses when it can receive none of the remaining messages.
+
+That happens while all of them are in flight, or wait behind a message that is.
+"""
 DURATION_MS_MAX: Final = 36 * 3_600_000
 _TASK_LABEL_PREFIX: Final = "task."
 _CANCEL_LABEL_PREFIX: Final = "cancel."
@@ -49,24 +52,24 @@ _NO_REPORT_REASON: Final = (
 )
 
 
-def _tasks_of_queue(call: AwsCall, source: AwsResource) -> dict[str, dict[str, Any]]:
+def _tasks_of_queue(call: AwsCall, source_queue: AwsResource) -> dict[str, dict[str, Any]]:
     """Return the status of a dead-letter queue's message move tasks by id, newest first."""
-    reports = sorted(source.labels_with_prefix(_TASK_LABEL_PREFIX).items(), reverse=True)
+    reports = sorted(source_queue.labels_with_prefix(_TASK_LABEL_PREFIX).items(), reverse=True)
     unsaved_reports = call.move_tasks.unsaved_reports
     tasks = {
-        task_id: json.loads(unsaved_reports.get((source.name, task_id), text))
-        for task_id, text in reports
+        task_id: json.loads(unsaved_reports.get((source_queue.name, task_id), report_json))
+        for task_id, report_json in reports
     }
     for task_id, task in tasks.items():
-        is_silent = now_ms() - task.pop("reported_ms") > REPORT_TIMEOUT_MS
+        is_report_overdue = now_ms() - task.pop("reported_ms") > REPORT_TIMEOUT_MS
         if task["Status"] != "RUNNING":
             continue
-        if is_silent:
+        if is_report_overdue:
             task.update(Status="FAILED", FailureReason=_NO_REPORT_REASON)
-        elif task_id in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
+        elif task_id in source_queue.labels_with_prefix(_CANCEL_LABEL_PREFIX):
             task["Status"] = "CANCELLING"
         else:
-            task["TaskHandle"] = f"{source.name}:{task_id}"
+            task["TaskHandle"] = f"{source_queue.name}:{task_id}"
     return tasks
 
 
@@ -95,17 +98,17 @@ class _MoveTask:
 
         `share` holds the task's slot in the user's limit on running tasks, and is released afterwards.
         """
-        end = {"Status": "FAILED", "FailureReason": _GATEWAY_STOPPED_REASON}
+        final_status = {"Status": "FAILED", "FailureReason": _GATEWAY_STOPPED_REASON}
         try:
             with share:
-                end = {"Status": await self._move_all()}
+                final_status = {"Status": await self._move_all()}
         except (AwsError, ClientError) as error:
             aws_error = as_aws_error(error)
-            end["FailureReason"] = f"{aws_error.code(SQS)}: {aws_error.message:.300}"
+            final_status["FailureReason"] = f"{aws_error.code(SQS)}: {aws_error.message:.300}"
         finally:
             try:
                 async with asyncio.timeout(5 * REPORT_INTERVAL_S):
-                    await self.save_report(**end)
+                    await self.save_report(**final_status)
             except (ClientError, TimeoutError):
                 self._move_tasks.keep_unsaved_report(
                     self._source_queue.name, self.id, json.dumps(self._status_report)
@@ -113,18 +116,22 @@ class _MoveTask:
 
     async def _move_all(self) -> str:
         """Move messages at the task's rate until none are left, and return "COMPLETED" or "CANCELLED"."""
-        task = self._status_report
-        reported_s = time.monotonic()
-        messages_per_second = task["MaxNumberOfMessagesPerSecond"] or PER_SECOND_MAX
+        status_report = self._status_report
+        last_report_at_s = time.monotonic()
+        messages_per_second = (
+            status_report["MaxNumberOfMessagesPerSecond"] or MOVED_MESSAGES_PER_SECOND_MAX
+        )
         was_idle = False
-        while now_ms() - task["StartedTimestamp"] < DURATION_MS_MAX:
-            began_s = time.monotonic()
-            if began_s - reported_s >= REPORT_INTERVAL_S:
-                source = await self._store.find(SQS, self._source_queue.name)
-                reported_s = began_s
-                if source is None or self.id in source.labels_with_prefix(_CANCEL_LABEL_PREFIX):
+        while now_ms() - status_report["StartedTimestamp"] < DURATION_MS_MAX:
+            batch_started_at_s = time.monotonic()
+            if batch_started_at_s - last_report_at_s >= REPORT_INTERVAL_S:
+                source_queue = await self._store.find(SQS, self._source_queue.name)
+                last_report_at_s = batch_started_at_s
+                if source_queue is None or self.id in source_queue.labels_with_prefix(
+                    _CANCEL_LABEL_PREFIX
+                ):
                     return "CANCELLED"
-                self._source_queue = source
+                self._source_queue = source_queue
                 await self.save_report()
             received_messages = await receive(
                 self._store,
@@ -135,7 +142,9 @@ class _MoveTask:
             )
             if moved_count := await self._move_old_messages(received_messages):
                 was_idle = False
-                await asyncio.sleep(began_s + moved_count / messages_per_second - time.monotonic())
+                await asyncio.sleep(
+                    batch_started_at_s + moved_count / messages_per_second - time.monotonic()
+                )
                 continue
             # Another receiver may take or return a message between two calls, so look twice.
             is_idle = await self._has_no_old_messages(has_newer=bool(received_messages))
@@ -153,10 +162,10 @@ class _MoveTask:
         ones. The queue delivers its oldest messages first, so all that are still waiting are then later
         too.
         """
-        if (source := await self._store.find(SQS, self._source_queue.name)) is None:
+        if (source_queue := await self._store.find(SQS, self._source_queue.name)) is None:
             raise no_queue_error()
-        invisible_count = source.description.leased + source.description.delayed
-        return not invisible_count and (has_newer or not visible_message_count(source))
+        invisible_count = source_queue.description.leased + source_queue.description.delayed
+        return not invisible_count and (has_newer or not visible_message_count(source_queue))
 
     async def _move_old_messages(self, received_messages: list[ReceivedSqsMessage]) -> int:
         """Move the received messages that predate the task, and return how many they are.
@@ -210,9 +219,9 @@ class _MoveTask:
         dead-letter queue, because any writer to the topic could forge the header.
         """
         _, stored_message = received_message
-        origin = stored_message.source_queue.removeprefix(f"{SQS}.")
+        origin_queue = stored_message.source_queue.removeprefix(f"{SQS}.")
         requested_queue = name_in_arn(SQS, self._status_report["DestinationArn"])
-        return requested_queue or (origin if origin in self._origin_queues else "")
+        return requested_queue or (origin_queue if origin_queue in self._origin_queues else "")
 
 
 def _moved_copy(destination_queue: AwsResource, received_message: ReceivedSqsMessage) -> AwsMessage:
@@ -244,58 +253,65 @@ async def _queue_from_arn(call: AwsCall, parameter: str) -> AwsResource:
 
 
 async def _start_move_task(call: AwsCall) -> ActionResult:
-    source = await _queue_from_arn(call, "SourceArn")
+    source_queue = await _queue_from_arn(call, "SourceArn")
     parameters = call.parameters
-    if not (origin_queues := await dead_letter_sources(call, source)):
+    if not (origin_queues := await dead_letter_sources(call, source_queue)):
         raise invalid_parameter(
-            "SourceArn", source.name, "It must be the dead-letter queue of a queue"
+            "SourceArn", source_queue.name, "It must be the dead-letter queue of a queue"
         )
     if destination_arn := parameters.text("DestinationArn"):
         destination_queue = await _queue_from_arn(call, "DestinationArn")
-        if destination_queue.is_fifo != source.is_fifo or destination_queue.name == source.name:
+        if (
+            destination_queue.is_fifo != source_queue.is_fifo
+            or destination_queue.name == source_queue.name
+        ):
             raise invalid_parameter(
                 "DestinationArn", destination_arn, "It must be another queue of the same type"
             )
-    await call.store.check_may_read(source)
+    await call.store.check_may_read(source_queue)
     if destination_arn:
         await call.store.check_may_send([name_in_arn(SQS, destination_arn)])
-    tasks = _tasks_of_queue(call, source)
+    tasks = _tasks_of_queue(call, source_queue)
     if any(
         existing_task["Status"] in ("RUNNING", "CANCELLING") for existing_task in tasks.values()
     ):
-        raise invalid_parameter("SourceArn", source.name, "There is already a task running")
-    task = {
+        raise invalid_parameter("SourceArn", source_queue.name, "There is already a task running")
+    status_report = {
         "Status": "RUNNING",
         "SourceArn": parameters.text("SourceArn"),
         "DestinationArn": destination_arn or None,
         "MaxNumberOfMessagesPerSecond": parameters.number(
-            "MaxNumberOfMessagesPerSecond", 1, PER_SECOND_MAX
+            "MaxNumberOfMessagesPerSecond", 1, MOVED_MESSAGES_PER_SECOND_MAX
         ),
         "StartedTimestamp": now_ms(),
         _MOVED_FIELD: 0,
-        _TO_MOVE_FIELD: visible_message_count(source)
-        + source.description.leased
-        + source.description.delayed,
+        _TO_MOVE_FIELD: visible_message_count(source_queue)
+        + source_queue.description.leased
+        + source_queue.description.delayed,
     }
     if old_task_labels := [
         prefix + task_id
         for task_id in [*tasks][TASKS_KEPT_MAX - 1 :]
         for prefix in (_TASK_LABEL_PREFIX, _CANCEL_LABEL_PREFIX)
     ]:
-        await call.store.alter(source, dict.fromkeys(old_task_labels))
+        await call.store.alter(source_queue, dict.fromkeys(old_task_labels))
     move_task = _MoveTask(
-        call, source, origin_queues, task, await call.store.reader.find_offset(source)
+        call,
+        source_queue,
+        origin_queues,
+        status_report,
+        await call.store.reader.find_offset(source_queue),
     )
     task_limit = call.move_tasks.running_task_limit
     user = await call.store.identify_user()
     if not task_limit.may_take(user):
         error_message = f"The gateway runs {task_limit.used} move tasks{task_limit.describe_user_share(user)}. Wait for one to end."
         raise AwsError("RequestThrottled", error_message)
-    with ExitStack() as share:
-        share.enter_context(task_limit.holding(user))
+    with ExitStack() as task_slot:
+        task_slot.enter_context(task_limit.holding(user))
         await move_task.save_report()
-        call.tasks.start(move_task.run(share.pop_all()))
-    return {"TaskHandle": f"{source.name}:{move_task.id}"}
+        call.tasks.start(move_task.run(task_slot.pop_all()))
+    return {"TaskHandle": f"{source_queue.name}:{move_task.id}"}
 
 
 async def _list_move_tasks(call: AwsCall) -> ActionResult:
@@ -306,12 +322,14 @@ async def _list_move_tasks(call: AwsCall) -> ActionResult:
 
 
 async def _cancel_move_task(call: AwsCall) -> ActionResult:
-    name, _, id_ = call.parameters.required_text("TaskHandle").partition(":")
-    source = await call.store.find(SQS, name)
-    if source is None or "TaskHandle" not in (task := _tasks_of_queue(call, source).get(id_, {})):
+    queue_name, _, task_id = call.parameters.required_text("TaskHandle").partition(":")
+    source_queue = await call.store.find(SQS, queue_name)
+    if source_queue is None or "TaskHandle" not in (
+        status_report := _tasks_of_queue(call, source_queue).get(task_id, {})
+    ):
         raise AwsError("ResourceNotFoundException", "No task with this handle is running.")
-    await call.store.alter(source, {_CANCEL_LABEL_PREFIX + id_: ""})
-    return {_MOVED_FIELD: task[_MOVED_FIELD]}
+    await call.store.alter(source_queue, {_CANCEL_LABEL_PREFIX + task_id: ""})
+    return {_MOVED_FIELD: status_report[_MOVED_FIELD]}
 
 
 ACTIONS: Final[Mapping[str, Action]] = {

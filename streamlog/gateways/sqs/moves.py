@@ -1,4 +1,7 @@
-"""Tracks the state of one gateway's own move tasks, beyond the labels that all gateways read."""
+"""Holds the in-memory state of the SQS message move tasks that this gateway runs.
+
+The status that all gateways can read is stored separately, in the labels of the dead-letter queue.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Final
 from streamlog.model.shares import SharedLimit
 
 RUNNING_MAX: Final = 100
-UNSAVED_MAX: Final = 1_000
+UNSAVED_MOVE_REPORTS_MAX: Final = 1_000
 
 
 class LocalMoveTasks:
@@ -24,5 +27,5 @@ class LocalMoveTasks:
         The oldest is forgotten if there are too many.
         """
         self.unsaved_reports[queue, task_id] = report
-        if len(self.unsaved_reports) > UNSAVED_MAX:
+        if len(self.unsaved_reports) > UNSAVED_MOVE_REPORTS_MAX:
             del self.unsaved_reports[next(iter(self.unsaved_reports))]

@@ -31,7 +31,10 @@ from streamlog.model.errors import Reason
 from streamlog.model.text import format_count
 
 RECIPIENTS_ATTRIBUTE: Final = "Subscriptions"
-"""The system attribute that lists the tags of the subscriptions that are to get a message."""
+"""The name of the system attribute that lists the subscriptions that are to get a published message.
+
+Each subscription appears as its `SnsSubscription.tag`, and the tags are separated by spaces.
+"""
 TOPIC_ARN: Final = "TopicArn"
 _COPIED_SYSTEM_ATTRIBUTES: Final = ("SenderId", "Subject", "MessageDeduplicationId")
 _TOO_LARGE_REASONS: Final = (Reason.BATCH_TOO_LARGE.name, Reason.MESSAGE_TOO_LARGE.name)
@@ -70,9 +73,10 @@ class SnsNotification:
     @cached_property
     def raw_copy(self) -> AwsMessage:
         """The message to send to the queue of a subscription that has RawMessageDelivery."""
-        system = self.message.system
+        system_attributes = self.message.system
         return replace(
-            self.message, system={key: system.get(key, "") for key in _COPIED_SYSTEM_ATTRIBUTES}
+            self.message,
+            system={key: system_attributes.get(key, "") for key in _COPIED_SYSTEM_ATTRIBUTES},
         )
 
     @cached_property
@@ -138,7 +142,7 @@ async def deliver_batch(
         if queue is None or (queue.is_fifo and not pending_notifications[0].is_fifo):
             causes.append(_unusable_queue_text(queue_description, queue))
             continue
-        sends = (
+        send_calls = (
             store.writer.send_copy(
                 queue,
                 notification.raw_copy if is_raw else notification.envelope_copy,
@@ -146,7 +150,7 @@ async def deliver_batch(
             )
             for notification in pending_notifications
         )
-        outcomes = zip(pending_notifications, await asyncio.gather(*sends), strict=True)
+        outcomes = zip(pending_notifications, await asyncio.gather(*send_calls), strict=True)
         pending_notifications = []
         for notification, error in outcomes:
             if error and not _is_undeliverable(error):
@@ -171,16 +175,20 @@ async def destination_problem(
     Raises ClientError.
     """
     causes = list[str]()
-    usable = list[str]()
-    for name, title in _destinations_with_descriptions(subscription):
-        queue = await store.find(SQS, name)
+    usable_queue_descriptions = list[str]()
+    for queue_name, queue_description in _destinations_with_descriptions(subscription):
+        queue = await store.find(SQS, queue_name)
         if queue is None or (queue.is_fifo and not topic.is_fifo):
-            causes.append(_unusable_queue_text(title, queue))
+            causes.append(_unusable_queue_text(queue_description, queue))
         else:
-            usable.append(title)
+            usable_queue_descriptions.append(queue_description)
     if not causes:
         return ""
-    effect = f"Messages go to the {usable[0]}." if usable else "Messages are dropped."
+    effect = (
+        f"Messages go to the {usable_queue_descriptions[0]}."
+        if usable_queue_descriptions
+        else "Messages are dropped."
+    )
     return " ".join((*causes, effect))
 
 
@@ -190,10 +198,10 @@ def _destinations_with_descriptions(subscription: SnsSubscription) -> list[tuple
     return [(name, f"{role} {name}") for name, role in roles]
 
 
-def _unusable_queue_text(title: str, queue: AwsResource | None) -> str:
+def _unusable_queue_text(queue_description: str, queue: AwsResource | None) -> str:
     if queue is None:
-        return f"The {title} does not exist."
-    return f"The {title} is a FIFO queue, which cannot take messages from a standard topic."
+        return f"The {queue_description} does not exist."
+    return f"The {queue_description} is a FIFO queue, which cannot take messages from a standard topic."
 
 
 def _is_undeliverable(error: ClientError) -> bool:

@@ -73,15 +73,15 @@ class AwsParameters:
             for key, value in entries
         }
 
-    def _get(self, name: str, kind: type[T]) -> T:
+    def _get(self, name: str, expected_type: type[T]) -> T:
         value = self._values.get(name)
-        return kind() if value in (None, "") else _require_type(name, value, kind)
+        return expected_type() if value in (None, "") else _require_type(name, value, expected_type)
 
 
 def parse_bounded_int(value: object, minimum: int, maximum: int) -> int | None:
     """Convert an integer or its text. Return None if it is invalid or outside the bounds."""
-    is_whole = isinstance(value, str | int) and re.fullmatch("-?[0-9]{1,18}", str(value))
-    return number if is_whole and minimum <= (number := int(str(value))) <= maximum else None
+    is_integer = isinstance(value, str | int) and re.fullmatch("-?[0-9]{1,18}", str(value))
+    return number if is_integer and minimum <= (number := int(str(value))) <= maximum else None
 
 
 def parse_json(text: str | bytes) -> Any:

@@ -55,7 +55,7 @@ async def _policy_without_statement(call: AwsCall) -> tuple[AwsResource, dict[st
     """
     resource = await (call.requested_queue() if call.service == SQS else call.requested_topic())
     arn = call.arn(call.service, resource.name)
-    label = call.parameters.required_text("Label")
+    statement_id = call.parameters.required_text("Label")
     default_queue_policy = {"Version": "2012-10-17", "Id": f"{arn}/SQSDefaultPolicy"}
     policy = parse_json(resource.attribute("Policy")) or (
         default_queue_policy if call.service == SQS else default_topic_policy(arn)
@@ -65,7 +65,7 @@ async def _policy_without_statement(call: AwsCall) -> tuple[AwsResource, dict[st
     other_statements = [
         statement
         for statement in all_statements
-        if not isinstance(statement, dict) or statement.get("Sid") != label
+        if not isinstance(statement, dict) or statement.get("Sid") != statement_id
     ]
     return resource, {**policy, "Statement": other_statements}, other_statements != all_statements
 
@@ -73,8 +73,8 @@ async def _policy_without_statement(call: AwsCall) -> tuple[AwsResource, dict[st
 async def _store_policy(
     call: AwsCall, resource: AwsResource, policy: Mapping[str, Any]
 ) -> ActionResult:
-    text = json.dumps(policy, separators=(",", ":")) if policy["Statement"] else None
-    await call.store.alter(resource, {f"{ATTRIBUTE_LABEL_PREFIX}Policy": text})
+    policy_json = json.dumps(policy, separators=(",", ":")) if policy["Statement"] else None
+    await call.store.alter(resource, {f"{ATTRIBUTE_LABEL_PREFIX}Policy": policy_json})
     return {}
 
 
@@ -128,8 +128,8 @@ def _single_or_list(values: list[str]) -> str | list[str]:
 
 
 async def _remove_permission(call: AwsCall) -> ActionResult:
-    resource, policy, was_there = await _policy_without_statement(call)
-    if not was_there and call.service != SNS:
+    resource, policy, had_statement = await _policy_without_statement(call)
+    if not had_statement and call.service != SNS:
         raise invalid_parameter(
             "Label", call.parameters.text("Label"), "can't find label on existing policy"
         )

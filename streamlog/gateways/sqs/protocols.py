@@ -29,14 +29,14 @@ _NAMESPACES: Final = {
     "sns": "http://sns.amazonaws.com/doc/2010-03-31/",
     "sts": "https://sts.amazonaws.com/doc/2011-06-15/",
 }
-_SQS_MAPS: Final = {
+_SQS_KEY_ELEMENT_BY_MAP: Final = {
     "Attribute": "Name",
     "MessageAttribute": "Name",
     "MessageSystemAttribute": "Name",
     "Tag": "Key",
 }
-"""The maps of SQS's query protocol, each with the name of its key element."""
-_SQS_LISTS: Final = (
+"""For each map parameter of SQS's query protocol, the name of the element that holds an entry's key."""
+_SQS_LIST_PARAMETERS: Final = (
     "ActionName",
     "AttributeName",
     "AWSAccountId",
@@ -44,13 +44,16 @@ _SQS_LISTS: Final = (
     "MessageSystemAttributeName",
     "TagKey",
 )
-_SQS_ELEMENTS: Final = {
+_SQS_ELEMENT_NAME_BY_LIST: Final = {
     "queueUrls": "QueueUrl",
     "Successful": "{}ResultEntry",
     "Results": "{}ResultEntry",
     "Failed": "BatchResultErrorEntry",
 }
-"""The element names of those lists whose elements are not named by the list's singular."""
+"""The XML element name of a list's items in SQS responses, where it is not the singular of its name.
+
+`{}` stands for the name of the action.
+"""
 
 
 class EncodedAwsResponse(NamedTuple):
@@ -63,9 +66,9 @@ class EncodedAwsResponse(NamedTuple):
 
 def decode_json(body: bytes) -> dict[str, Any]:
     """Decode a request of the JSON protocol. Raises AwsError."""
-    if not isinstance(values := parse_json(body or b"{}"), dict):
+    if not isinstance(parameters := parse_json(body or b"{}"), dict):
         raise AwsError("SerializationException", "The body must be a JSON object.")
-    return values
+    return parameters
 
 
 def decode_form(form: bytes) -> dict[str, Any]:
@@ -93,7 +96,7 @@ def decode_form(form: bytes) -> dict[str, Any]:
 def _decode_structure(tree: dict[str, Any]) -> dict[str, Any]:
     structure: dict[str, Any] = {}
     for name, branch in tree.items():
-        if name in _SQS_MAPS:
+        if name in _SQS_KEY_ELEMENT_BY_MAP:
             is_single_entry = branch and not all(
                 map(str.isdigit, branch)
             )  # Its number may be left out.
@@ -102,7 +105,7 @@ def _decode_structure(tree: dict[str, Any]) -> dict[str, Any]:
             )
         elif isinstance(branch, str):
             structure[name] = branch
-            if name in _SQS_LISTS:  # The number of a single element may be left out.
+            if name in _SQS_LIST_PARAMETERS:  # The number of a single element may be left out.
                 structure.setdefault(_plural(name), [branch])
         elif "entry" in branch:
             structure[name] = _pairs_to_dict(_decode_numbered_list(branch["entry"]))
@@ -203,10 +206,10 @@ def _encode_xml(value: Any, service: str, action: str) -> str:
 
 
 def _sqs_xml_members(name: str, value: Any, action: str) -> Iterator[tuple[str, Any]]:
-    element_name = _SQS_ELEMENTS.get(name, name.removesuffix("s")).format(action)
-    if element_name in _SQS_MAPS:
+    element_name = _SQS_ELEMENT_NAME_BY_LIST.get(name, name.removesuffix("s")).format(action)
+    if element_name in _SQS_KEY_ELEMENT_BY_MAP:
         value = [
-            {_SQS_MAPS[element_name]: key, "Value": entry_value}
+            {_SQS_KEY_ELEMENT_BY_MAP[element_name]: key, "Value": entry_value}
             for key, entry_value in value.items()
         ]
     yield from (

@@ -1,9 +1,9 @@
-"""SNS: Publish and its batch.
+"""Implements the SNS actions Publish and PublishBatch.
 
-Publish stores one record in the topic. That record names the subscriptions whose filters the message
-passes, and `fan_out` copies it to their queues from the log. Publish needs no permission on the queues.
-
-Only a subscription of an earlier release, which has no owner, still gets its copy from the publisher.
+Publish stores one record in the topic. That record names the subscriptions whose filters the
+message passes, and `fan_out` copies it from the topic's log to their queues. Publish needs no
+permission on the queues. The exception is a subscription from an earlier release, which has no
+owner. The publisher still delivers to its queue, with the publisher's own permissions.
 """
 
 from __future__ import annotations
@@ -45,7 +45,10 @@ from streamlog.gateways.sqs.writer import SentAwsMessage
 ATTRIBUTES_MAX: Final = 200
 """The most attributes of a message. It leaves room for system attributes in a record's 255 headers."""
 INLINE_FILTER_BYTES_MAX: Final = 16 << 10
-"""The request size above which filters run in a thread, as they test every element of each array."""
+"""The total size of published messages above which SNS filter policies are evaluated in a thread.
+
+Large messages can be slow to filter, because a policy tests every element of each array.
+"""
 _DEDUPLICATION_ID: Final = "MessageDeduplicationId"
 
 
@@ -64,13 +67,15 @@ class _FilterableMessage:
 
         If the stored policy is invalid, because a native client has changed it, no message passes.
         """
-        if not (text := subscription.fields.get("FilterPolicy")):
+        if not (policy_json := subscription.fields.get("FilterPolicy")):
             return True
         try:
-            test = self.store.compile_filter_cached(text, on_body=subscription.filters_body)
+            matches_policy = self.store.compile_filter_cached(
+                policy_json, on_body=subscription.filters_body
+            )
         except AwsError:
             return False
-        return test(self._body if subscription.filters_body else self._attributes)
+        return matches_policy(self._body if subscription.filters_body else self._attributes)
 
     @cached_property
     def _body(self) -> Any:
@@ -125,9 +130,9 @@ def _parse_message(call: AwsCall, topic: AwsResource, parameters: AwsParameters)
     if message.size_bytes > (max_bytes := topic_message_bytes_max(topic)):
         reason = f"Message too long: {message.size_bytes} bytes, but the limit is {max_bytes}"
         raise AwsError("InvalidParameter", f"Invalid parameter: {reason}")
-    if not (structure := parameters.text("MessageStructure")):
+    if not (message_structure := parameters.text("MessageStructure")):
         return message
-    if structure != "json":
+    if message_structure != "json":
         raise AwsError("InvalidParameter", "MessageStructure must be 'json' if provided")
     if (bodies_by_protocol := parse_json(body)) is None:
         raise AwsError("InvalidParameter", "Message is not valid JSON.")
@@ -154,14 +159,18 @@ async def _publish_all(
         if not subscription.is_pending
     ]
     recipient_lists = await _choose_recipients(call.store, messages, confirmed_subscriptions)
-    direct_subscriptions = {
+    ownerless_subscriptions = {
         subscription.id: subscription
         for subscription in confirmed_subscriptions
         if await call.fan_out.uses_publisher_permissions(topic, subscription)
         and await call.store.may_send(subscription.destinations)
     }
-    log_recipient_lists = [
-        [subscription for subscription in recipients if subscription.id not in direct_subscriptions]
+    fan_out_recipient_lists = [
+        [
+            subscription
+            for subscription in recipients
+            if subscription.id not in ownerless_subscriptions
+        ]
         for recipients in recipient_lists
     ]
     addressed_messages = [
@@ -172,23 +181,29 @@ async def _publish_all(
                 RECIPIENTS_ATTRIBUTE: " ".join(subscription.tag for subscription in recipients),
             },
         )
-        for message, recipients in zip(messages, log_recipient_lists, strict=True)
+        for message, recipients in zip(messages, fan_out_recipient_lists, strict=True)
     ]
     outcomes = await call.store.writer.send(topic, [(message, 0) for message in addressed_messages])
     if offsets := [outcome.offset for outcome in outcomes if isinstance(outcome, SentAwsMessage)]:
-        all_log_recipients = {
+        all_fan_out_recipients = {
             subscription.id: subscription
-            for recipients in log_recipient_lists
+            for recipients in fan_out_recipient_lists
             for subscription in recipients
         }
-        await call.fan_out.deliver_published(topic, all_log_recipients.values(), max(offsets) + 1)
-    if direct_subscriptions:
-        direct_recipient_lists = [
-            [subscription for subscription in recipients if subscription.id in direct_subscriptions]
+        await call.fan_out.deliver_published(
+            topic, all_fan_out_recipients.values(), max(offsets) + 1
+        )
+    if ownerless_subscriptions:
+        ownerless_recipient_lists = [
+            [
+                subscription
+                for subscription in recipients
+                if subscription.id in ownerless_subscriptions
+            ]
             for recipients in recipient_lists
         ]
         await _deliver_as_publisher(
-            call, topic, list(zip(messages, outcomes, direct_recipient_lists, strict=True))
+            call, topic, list(zip(messages, outcomes, ownerless_recipient_lists, strict=True))
         )
     return [
         {"MessageId": outcome.id, "SequenceNumber": outcome.sequence_number}
@@ -252,8 +267,8 @@ async def _deliver_as_publisher(
 
 async def _publish(call: AwsCall) -> ActionResult:
     parameters = call.parameters
-    if number := parameters.text("PhoneNumber"):
-        raise invalid_parameter("PhoneNumber", number, "This gateway sends no SMS")
+    if phone_number := parameters.text("PhoneNumber"):
+        raise invalid_parameter("PhoneNumber", phone_number, "This gateway sends no SMS")
     topic = await call.requested_topic("TargetArn" if parameters.text("TargetArn") else "TopicArn")
     _check_fifo_parameters(topic, parameters)
     return only_result_or_raise(

@@ -38,7 +38,7 @@ PAGE_SIZE_MAX: Final = 1_000
 PURGE_COOLDOWN_MS: Final = 60_000
 _RETENTION_ATTRIBUTE: Final = "MessageRetentionPeriod"
 _DELAYED_ATTRIBUTE: Final = "ApproximateNumberOfMessagesDelayed"
-_DEFAULTS: Final = {
+_ATTRIBUTE_DEFAULTS: Final = {
     "DelaySeconds": "0",
     "MaximumMessageSize": str(attributes.MESSAGE_BYTES_MAX),
     _RETENTION_ATTRIBUTE: str(4 * 86_400),
@@ -57,7 +57,7 @@ _NEW_QUEUE_SETTINGS: Final = {**_NO_REDRIVE, "breaker.percent": "-1", "max.open"
 
 def numeric_attribute(queue: AwsResource, attribute: str) -> int:
     """Return the value of a numeric attribute, or its default if it is not set."""
-    return int(queue.attribute(attribute) or _DEFAULTS[attribute])
+    return int(queue.attribute(attribute) or _ATTRIBUTE_DEFAULTS[attribute])
 
 
 def config_of(queue: AwsResource) -> QueueConfig:
@@ -84,7 +84,7 @@ def _current_attributes(call: AwsCall, queue: AwsResource) -> dict[str, str]:
     """Return the current values of an SQS queue's settable attributes, such as VisibilityTimeout."""
     config = config_of(queue)
     current_values = {
-        **_DEFAULTS,
+        **_ATTRIBUTE_DEFAULTS,
         **(_FIFO_DEFAULTS if queue.is_fifo else {}),
         **queue.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX),
     }
@@ -97,8 +97,13 @@ def _current_attributes(call: AwsCall, queue: AwsResource) -> dict[str, str]:
     return current_values
 
 
-def _redrive_policy(call: AwsCall, target: str, count: int) -> str:
-    return json.dumps({"deadLetterTargetArn": call.arn(SQS, target), "maxReceiveCount": count})
+def _redrive_policy(call: AwsCall, dead_letter_queue: str, max_receive_count: int) -> str:
+    return json.dumps(
+        {
+            "deadLetterTargetArn": call.arn(SQS, dead_letter_queue),
+            "maxReceiveCount": max_receive_count,
+        }
+    )
 
 
 async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
@@ -107,9 +112,9 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
     They can then be compared with the result of `_current_attributes`.
     """
     is_fifo = name.endswith(".fifo")
-    rules = attributes.FIFO_QUEUE_RULES if is_fifo else attributes.QUEUE_RULES
+    validators_by_attribute = attributes.FIFO_QUEUE_RULES if is_fifo else attributes.QUEUE_RULES
     requested_values = attributes.validate_attributes(
-        rules, call.parameters.text_map("Attributes"), SQS
+        validators_by_attribute, call.parameters.text_map("Attributes"), SQS
     )
     default_fifo_value = "false" if call.action == "CreateQueue" else str(is_fifo).lower()
     if (requested_values.pop("FifoQueue", default_fifo_value) == "true") != is_fifo:
@@ -122,9 +127,9 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
         raise invalid_parameter(
             "QueueName", name, "It must end in .fifo if, and only if, FifoQueue is true"
         )
-    if policy := parse_json(requested_values.get("RedrivePolicy", "")):
+    if redrive_policy := parse_json(requested_values.get("RedrivePolicy", "")):
         dead_letter_queue = await call.store.find(
-            SQS, name_in_arn(SQS, policy["deadLetterTargetArn"])
+            SQS, name_in_arn(SQS, redrive_policy["deadLetterTargetArn"])
         )
         if dead_letter_queue is None:
             reason = "Dead letter target does not exist"
@@ -134,7 +139,7 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
             reason = "The RedriveAllowPolicy of the dead-letter queue does not allow this queue"
         else:
             max_receive_count = int(
-                policy.get("maxReceiveCount", attributes.DEFAULT_MAX_RECEIVE_COUNT)
+                redrive_policy.get("maxReceiveCount", attributes.DEFAULT_MAX_RECEIVE_COUNT)
             )
             return {
                 **requested_values,
@@ -147,9 +152,15 @@ async def _requested_attributes(call: AwsCall, name: str) -> dict[str, str]:
 def _check_fifo_throughput_limit(
     current_values: Mapping[str, str], requested_values: Mapping[str, str]
 ) -> None:
-    names = "FifoThroughputLimit", "DeduplicationScope"
-    limit, scope = ({**current_values, **requested_values}.get(name) for name in names)
-    if requested_values.keys() & names and limit == "perMessageGroupId" and scope != "messageGroup":
+    attribute_names = "FifoThroughputLimit", "DeduplicationScope"
+    throughput_limit, deduplication_scope = (
+        {**current_values, **requested_values}.get(name) for name in attribute_names
+    )
+    if (
+        requested_values.keys() & attribute_names
+        and throughput_limit == "perMessageGroupId"
+        and deduplication_scope != "messageGroup"
+    ):
         error_message = "FifoThroughputLimit can be perMessageGroupId only if DeduplicationScope is messageGroup."
         raise AwsError("InvalidAttributeValue", error_message)
 
@@ -211,7 +222,7 @@ async def _create_queue(call: AwsCall) -> ActionResult:
             **settings,
         }
         retention_s = int(
-            requested_values.get(_RETENTION_ATTRIBUTE, _DEFAULTS[_RETENTION_ATTRIBUTE])
+            requested_values.get(_RETENTION_ATTRIBUTE, _ATTRIBUTE_DEFAULTS[_RETENTION_ATTRIBUTE])
         )
         binding = Binding(stored_name(SQS, name))
         if not await call.store.create(binding, retention_s, settings, {**labels, **tags}):
@@ -254,9 +265,13 @@ async def _set_queue_attributes(call: AwsCall) -> ActionResult:
 
 async def _retention_s(call: AwsCall, queue: AwsResource) -> int:
     """Return the queue's retention period, or that of its topic if it is shorter."""
-    own_s = numeric_attribute(queue, _RETENTION_ATTRIBUTE)
-    kept_s = await call.store.topic_retention_s(queue)
-    return own_s if kept_s is None else min(own_s, kept_s)
+    queue_retention_s = numeric_attribute(queue, _RETENTION_ATTRIBUTE)
+    topic_retention_s = await call.store.topic_retention_s(queue)
+    return (
+        queue_retention_s
+        if topic_retention_s is None
+        else min(queue_retention_s, topic_retention_s)
+    )
 
 
 async def _sync_topic_retention(call: AwsCall, queue: AwsResource) -> None:
@@ -291,7 +306,7 @@ async def _count_delayed_fifo_messages(call: AwsCall, queue: AwsResource) -> int
 
 async def _get_queue_attributes(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue()
-    names = call.parameters.text_list("AttributeNames")
+    requested_names = call.parameters.text_list("AttributeNames")
     description = queue.description
     delayed_fifo_count = await _count_delayed_fifo_messages(call, queue)
     attribute_values = {
@@ -304,22 +319,24 @@ async def _get_queue_attributes(call: AwsCall) -> ActionResult:
         ),
         **_current_attributes(call, queue),
     }
-    for name in names:
+    for name in requested_names:
         if name not in ("All", _DELAYED_ATTRIBUTE, *attribute_values, *attributes.FIFO_QUEUE_RULES):
             raise AwsError("InvalidAttributeName", f"Unknown Attribute {name:.300}.")
-    if {"All", _RETENTION_ATTRIBUTE} & {*names}:
+    if {"All", _RETENTION_ATTRIBUTE} & {*requested_names}:
         attribute_values[_RETENTION_ATTRIBUTE] = str(await _retention_s(call, queue))
-    if {"All", _DELAYED_ATTRIBUTE} & {*names}:
+    if {"All", _DELAYED_ATTRIBUTE} & {*requested_names}:
         try:
             attribute_values[_DELAYED_ATTRIBUTE] = str(
                 description.delayed + delayed_fifo_count + await call.store.count_delayed(queue)
             )
         except PermissionDenied:  # This needs READ on the topic, which a sender may lack.
-            if _DELAYED_ATTRIBUTE in names:
+            if _DELAYED_ATTRIBUTE in requested_names:
                 raise
     return {
         "Attributes": {
-            name: value for name, value in attribute_values.items() if {"All", name} & {*names}
+            name: value
+            for name, value in attribute_values.items()
+            if {"All", name} & {*requested_names}
         }
         or None
     }
@@ -332,23 +349,25 @@ async def _get_queue_url(call: AwsCall) -> ActionResult:
 
 
 def _page_of_urls(call: AwsCall, names: list[str]) -> tuple[list[str], str | None]:
-    size = call.parameters.number("MaxResults", 1, PAGE_SIZE_MAX)
-    urls, token = call.paginate(
-        {name: call.queue_url(name) for name in names}, size or PAGE_SIZE_MAX
+    page_size = call.parameters.number("MaxResults", 1, PAGE_SIZE_MAX)
+    urls, next_token = call.paginate(
+        {name: call.queue_url(name) for name in names}, page_size or PAGE_SIZE_MAX
     )
-    return urls, token if size else None
+    return urls, next_token if page_size else None
 
 
 async def _list_queues(call: AwsCall) -> ActionResult:
-    urls, token = _page_of_urls(
+    urls, next_token = _page_of_urls(
         call, await call.store.list_names(SQS, call.parameters.text("QueueNamePrefix"))
     )
-    return {"QueueUrls": urls or None, "NextToken": token}
+    return {"QueueUrls": urls or None, "NextToken": next_token}
 
 
 async def _list_dead_letter_source_queues(call: AwsCall) -> ActionResult:
-    urls, token = _page_of_urls(call, await dead_letter_sources(call, await call.requested_queue()))
-    return {"queueUrls": urls, "NextToken": token}
+    urls, next_token = _page_of_urls(
+        call, await dead_letter_sources(call, await call.requested_queue())
+    )
+    return {"queueUrls": urls, "NextToken": next_token}
 
 
 async def _delete_queue(call: AwsCall) -> ActionResult:

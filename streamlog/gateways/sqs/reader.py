@@ -15,9 +15,12 @@ CALLS_AT_ONCE: Final = 50
 READ_TIMEOUT_S: Final = 20
 READ_RECORDS: Final = 200
 READ_BYTES: Final = 1 << 20
-"""The size after which one read of a topic ends, unless READ_RECORDS has ended it before."""
+"""The number of bytes after which one read of a topic ends, unless it reaches READ_RECORDS first."""
 OFFSET_LOOKUP_TIMEOUT_S: Final = 5.0
-"""The time limit for the end offsets of all topics, beyond which each is asked for separately."""
+"""The time limit for one lookup of topics' end offsets.
+
+If the lookup for all topics together exceeds it, each topic is looked up separately.
+"""
 
 _ReadResult = tuple[list[ConsumerRecord], int]
 
@@ -91,17 +94,21 @@ class ResourceReader:
 
         Subscriptions that ask for the same offsets at the same time share one read.
         """
-        if (key := (resource.stored_name, start, end)) not in self._shared_reads:
-            self._shared_reads[key] = asyncio.create_task(result_or_error(self._read_range(*key)))
-            self._shared_reads[key].add_done_callback(partial(self._shared_reads.pop, key))
-        if isinstance(outcome := await self._shared_reads[key], ClientError):
+        if (read_key := (resource.stored_name, start, end)) not in self._shared_reads:
+            self._shared_reads[read_key] = asyncio.create_task(
+                result_or_error(self._read_range(*read_key))
+            )
+            self._shared_reads[read_key].add_done_callback(
+                partial(self._shared_reads.pop, read_key)
+            )
+        if isinstance(outcome := await self._shared_reads[read_key], ClientError):
             raise outcome
         return outcome
 
-    async def _read_range(self, topic: str, start: int, end: int) -> _ReadResult:
+    async def _read_range(self, topic: str, start: int, end_offset: int) -> _ReadResult:
         records = list[ConsumerRecord]()
         remaining_bytes = READ_BYTES
-        reader = self._client.read(topic, partitions=[0], start=start, end=end)
+        reader = self._client.read(topic, partitions=[0], start=start, end=end_offset)
         with suppress(TimeoutError):  # A reading would wait forever for a partition that is down.
             async with asyncio.timeout(READ_TIMEOUT_S), aclosing(reader.batches()) as batches:
                 async for batch in batches:
@@ -112,7 +119,7 @@ class ResourceReader:
                         )
                         if remaining_bytes <= 0 or len(records) >= READ_RECORDS:
                             return records, record.offset + 1
-            return records, end
+            return records, end_offset
         raise ClientError(
             f"topic {topic} could not be read within {READ_TIMEOUT_S} s", retriable=True
         )

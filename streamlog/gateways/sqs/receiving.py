@@ -44,11 +44,15 @@ from streamlog.gateways.sqs.store import CACHE_S, ResourceStore
 
 EXPIRED_OVERTIME_S: Final = 1.0
 """How long a receive continues past its wait time while it finds only expired messages."""
-SWEEP_MESSAGES: Final = 500
-"""How many messages are leased after an expired one, to drop the expired and release the rest."""
-SWEEP_LEASE_MS: Final = 10_000
+EXPIRY_SCAN_MESSAGES: Final = 500
+"""How many messages are leased at once to clear a backlog of messages that are past their retention.
+
+This happens after a receive has found only such messages. They are dropped, and the other leased
+messages go back to the queue.
+"""
+EXPIRY_SCAN_LEASE_MS: Final = 10_000
 """The lease on the messages that are being checked for expiry."""
-INSPECTION_LEASE_MS: Final = 10_000
+DELAY_CHECK_LEASE_MS: Final = 10_000
 """The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
 
 ReceivedSqsMessage = tuple[LeasedRecord, StoredAwsMessage]
@@ -68,7 +72,7 @@ async def receive(
     while queue.is_fifo and queue.delay_s:
         remaining_s = max(0, deadline_s - time.monotonic())
         received_messages = await _receive_unexpired(
-            store, queue, count, remaining_s, INSPECTION_LEASE_MS
+            store, queue, count, remaining_s, DELAY_CHECK_LEASE_MS
         )
         # If the caller leaves now, the early messages must still go back without a counted delivery.
         due_messages = await asyncio.shield(
@@ -109,20 +113,20 @@ async def _keep_due_messages(
     The others go back to the queue, and so do the later messages of their message groups.
     """
     due_messages = list[ReceivedSqsMessage]()
-    early_receipts = list[bytes]()
-    waiting_groups = set[bytes]()
+    still_delayed_receipts = list[bytes]()
+    delayed_message_groups = set[bytes]()
     for delivery, stored_message in received_messages:
         if (
             due_ms := _delay_ends_at_ms(queue, stored_message)
-        ) > now_ms() or stored_message.message.group_id in waiting_groups:
-            waiting_groups.add(stored_message.message.group_id)
-            early_receipts.append(delivery.receipt)
+        ) > now_ms() or stored_message.message.group_id in delayed_message_groups:
+            delayed_message_groups.add(stored_message.message.group_id)
+            still_delayed_receipts.append(delivery.receipt)
         else:
             first_delivery_ms = max(due_ms, delivery.first_delivered_at_ms)
             due_messages.append(
                 (delivery._replace(first_delivered_at_ms=first_delivery_ms), stored_message)
             )
-    await store.receipts.release(queue.stored_name, early_receipts)
+    await store.receipts.release(queue.stored_name, still_delayed_receipts)
     await store.receipts.extend(
         queue.stored_name, [(delivery.receipt, lease_ms) for delivery, _ in due_messages]
     )
@@ -138,14 +142,14 @@ async def _receive_unexpired(
         count: int, wait_ms: int, lease_ms: int
     ) -> tuple[list[ReceivedSqsMessage], bool]:
         """Return the unexpired messages of one receive, and whether it got only expired ones."""
-        deliveries = await store.receive(name, count, wait_ms, lease_ms)
+        deliveries = await store.receive(queue_name, count, wait_ms, lease_ms)
         retention_cutoff_ms = now_ms() - numeric_attribute(queue, "MessageRetentionPeriod") * 1_000
         received_messages = [
             (delivery, message_from_record(delivery.record, is_fifo=queue.is_fifo))
             for delivery in deliveries
         ]
         await store.receipts.ack(
-            name,
+            queue_name,
             [
                 delivery.receipt
                 for delivery, stored_message in received_messages
@@ -160,20 +164,22 @@ async def _receive_unexpired(
         return received_messages, bool(deliveries) and not received_messages
 
     deadline_s = time.monotonic() + wait_s
-    name = queue.stored_name
+    queue_name = queue.stored_name
     while True:
         wait_ms = max(0, round((deadline_s - time.monotonic()) * 1_000))
-        received_messages, all_expired = await take(count, wait_ms, lease_ms)
-        if not all_expired or time.monotonic() > deadline_s + EXPIRED_OVERTIME_S:
+        received_messages, were_all_expired = await take(count, wait_ms, lease_ms)
+        if not were_all_expired or time.monotonic() > deadline_s + EXPIRED_OVERTIME_S:
             return received_messages
-        received_messages, _ = await take(SWEEP_MESSAGES, 0, SWEEP_LEASE_MS)
-        await store.receipts.release(name, [delivery.receipt for delivery, _ in received_messages])
+        received_messages, _ = await take(EXPIRY_SCAN_MESSAGES, 0, EXPIRY_SCAN_LEASE_MS)
+        await store.receipts.release(
+            queue_name, [delivery.receipt for delivery, _ in received_messages]
+        )
 
 
 async def _receive_message(call: AwsCall) -> ActionResult:
     queue = await call.requested_queue(cached=True)
     parameters = call.parameters
-    count = parameters.number("MaxNumberOfMessages", 1, BATCH_ENTRIES_MAX) or 1
+    max_message_count = parameters.number("MaxNumberOfMessages", 1, BATCH_ENTRIES_MAX) or 1
     if (wait_s := parameters.number("WaitTimeSeconds", 0, WAIT_S_MAX)) is None:
         wait_s = numeric_attribute(queue, "ReceiveMessageWaitTimeSeconds")
     if (lease_s := parameters.number("VisibilityTimeout", 0, VISIBILITY_S_MAX)) is None:
@@ -185,8 +191,10 @@ async def _receive_message(call: AwsCall) -> ActionResult:
     }
     attribute_names = {*parameters.text_list("MessageAttributeNames")}
     # Cancel the poll if its caller disconnects. It would otherwise lease a message that nobody gets.
-    receive_task = asyncio.create_task(receive(call.store, queue, count, wait_s, lease_s * 1_000))
-    waits = [
+    receive_task = asyncio.create_task(
+        receive(call.store, queue, max_message_count, wait_s, lease_s * 1_000)
+    )
+    pending_futures = [
         receive_task,
         *(
             asyncio.ensure_future(wait_for_interruption())
@@ -194,11 +202,11 @@ async def _receive_message(call: AwsCall) -> ActionResult:
         ),
     ]
     try:
-        await asyncio.wait(waits, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait(pending_futures, return_when=asyncio.FIRST_COMPLETED)
         received_messages = receive_task.result() if receive_task.done() else []
     finally:
-        for wait in waits:
-            wait.cancel()
+        for pending_future in pending_futures:
+            pending_future.cancel()
     return {
         "Messages": [
             _message_result(call, queue, received_message, system_attribute_names, attribute_names)
@@ -260,21 +268,26 @@ def _message_result(
 
 
 def _attribute_result(attribute: MessageAttribute) -> ActionResult:
-    name = "BinaryValue" if attribute.is_binary else "StringValue"
-    return {name: attribute.text, "DataType": attribute.type}
+    value_field_name = "BinaryValue" if attribute.is_binary else "StringValue"
+    return {value_field_name: attribute.text, "DataType": attribute.type}
 
 
-def _encode_receipt_handle(queue: str, content: bytes) -> str:
-    checksum = crc32(queue.encode() + content)
-    return "A" + urlsafe_b64encode(checksum.to_bytes(4) + content).decode()  # Never a "-" first.
+def _encode_receipt_handle(queue: str, time_and_receipt: bytes) -> str:
+    checksum = crc32(queue.encode() + time_and_receipt)
+    return (
+        "A" + urlsafe_b64encode(checksum.to_bytes(4) + time_and_receipt).decode()
+    )  # Never a "-" first.
 
 
 def _decode_receipt_handle(queue: str, parameters: AwsParameters) -> tuple[bytes, int]:
     """Decode a request's ReceiptHandle into streamlog's receipt and the time of the receive."""
     handle = parameters.required_text("ReceiptHandle")
     with suppress(ValueError):
-        if _encode_receipt_handle(queue, content := urlsafe_b64decode(handle[1:])[4:]) == handle:
-            return content[8:], int.from_bytes(content[:8])
+        if (
+            _encode_receipt_handle(queue, time_and_receipt := urlsafe_b64decode(handle[1:])[4:])
+            == handle
+        ):
+            return time_and_receipt[8:], int.from_bytes(time_and_receipt[:8])
     error_message = f'The input receipt handle "{handle:.300}" is not a valid receipt handle.'
     is_batch_entry = parameters.text("Id")
     raise AwsError(

@@ -27,10 +27,10 @@ ATTRIBUTE_LABEL_PREFIX: Final = "attribute."
 TAG_LABEL_PREFIX: Final = "tag."
 TAGS_MAX: Final = 50
 _OWNED_SUBSCRIPTIONS_MARKER: Final = (HeaderCondition("subscriptions-have-owners"),)
-_NAME_MAX: Final = {SQS: 80, SNS: 256}
+_NAME_LENGTH_MAX_BY_SERVICE: Final = {SQS: 80, SNS: 256}
 
 LabelChanges = Mapping[str, str | None]
-"""A change of labels, in which None removes a label."""
+"""New values for the labels (key-value metadata) of a queue, in which None removes a label."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +100,9 @@ def requires_subscription_owners(topic: AwsResource) -> bool:
 
 def is_valid_name(service: str, name: str) -> bool:
     """Return whether AWS allows this name for a queue or topic of the service."""
-    return len(name) <= _NAME_MAX[service] and bool(re.fullmatch(r"[A-Za-z0-9_-]+(\.fifo)?", name))
+    return len(name) <= _NAME_LENGTH_MAX_BY_SERVICE[service] and bool(
+        re.fullmatch(r"[A-Za-z0-9_-]+(\.fifo)?", name)
+    )
 
 
 def stored_name(service: str, name: str) -> str:

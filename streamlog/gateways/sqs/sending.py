@@ -67,11 +67,11 @@ def _parse_message(
     call: AwsCall, queue: AwsResource, parameters: AwsParameters
 ) -> MessageWithDelay:
     if invalid_character := NON_XML_CHARACTER.search(
-        text := parameters.required_text("MessageBody")
+        body_text := parameters.required_text("MessageBody")
     ):
         error_message = f"Invalid binary character '#x{ord(invalid_character[0]):X}' was found in the message body."
         raise AwsError("InvalidMessageContents", error_message)
-    body = text.encode()
+    body = body_text.encode()
     system_attributes = {"SenderId": call.key_id}
     for name, system_attribute in parameters.structure_map("MessageSystemAttributes").items():
         system_attributes[TRACE_ATTRIBUTE] = system_attribute.required_text("StringValue")

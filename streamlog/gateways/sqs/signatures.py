@@ -14,7 +14,7 @@ from streamlog.gateways.sqs.errors import AwsError
 
 CLOCK_SKEW_S_MAX: Final = 15 * 60
 _ALGORITHM: Final = "AWS4-HMAC-SHA256"
-_AUTHORIZATION: Final = re.compile(
+_AUTHORIZATION_PATTERN: Final = re.compile(
     rf"{_ALGORITHM} Credential=(\S+)/([0-9]{{8}})/([a-z0-9-]{{1,64}})/([a-z]+)/aws4_request,"
     r" ?SignedHeaders=([^\s,]+), ?Signature=([0-9a-f]{64})"
 )
@@ -43,7 +43,7 @@ class SignedRequest(NamedTuple):
 
 def parse_authorization(authorization: str) -> AwsSignature | None:
     """Parse an Authorization header, or return None if it is not a Version 4 signature."""
-    match = _AUTHORIZATION.fullmatch(authorization)
+    match = _AUTHORIZATION_PATTERN.fullmatch(authorization)
     return AwsSignature(*match.groups()) if match else None
 
 
@@ -59,8 +59,8 @@ def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: 
     ) < len(signed_headers):
         error_message = f"SignedHeaders must name {', '.join(sorted(required_headers))}, and only headers that are sent."
         raise AwsError("IncompleteSignature", error_message)
-    time = values_by_header["x-amz-date"][0].decode("latin-1")
-    _check_request_time(time, signature.date, now_s)
+    request_time = values_by_header["x-amz-date"][0].decode("latin-1")
+    _check_request_time(request_time, signature.date, now_s)
     canonical_request = (
         request.method.encode(),
         quote(request.path, safe="/~").encode(),
@@ -72,12 +72,17 @@ def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: 
         signature.signed_headers.encode("latin-1"),
         sha256(request.body).hexdigest().encode(),
     )
-    scope = signature.date, signature.region, signature.service, "aws4_request"
+    credential_scope = signature.date, signature.region, signature.service, "aws4_request"
     string_to_sign = "\n".join(
-        (_ALGORITHM, time, "/".join(scope), sha256(b"\n".join(canonical_request)).hexdigest())
+        (
+            _ALGORITHM,
+            request_time,
+            "/".join(credential_scope),
+            sha256(b"\n".join(canonical_request)).hexdigest(),
+        )
     )
     digest = f"AWS4{secret}".encode()
-    for part in (*scope, string_to_sign):
+    for part in (*credential_scope, string_to_sign):
         digest = hmac.digest(digest, part.encode(), "sha256")
     if not hmac.compare_digest(digest.hex(), signature.digest):
         raise AwsError(
@@ -87,15 +92,15 @@ def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: 
         )
 
 
-def _check_request_time(time: str, date: str, now_s: float) -> None:
+def _check_request_time(request_time: str, date: str, now_s: float) -> None:
     try:
-        signed_s = datetime.strptime(time, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
+        signed_s = datetime.strptime(request_time, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
         raise AwsError("IncompleteSignature", "X-Amz-Date must be YYYYMMDDTHHMMSSZ.") from None
-    if abs(now_s - signed_s) > CLOCK_SKEW_S_MAX or not time.startswith(date):
-        now = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
+    if abs(now_s - signed_s) > CLOCK_SKEW_S_MAX or not request_time.startswith(date):
+        now_text = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
         error_message = (
-            f"The request was signed at {time} for {date}, but it is now {now}."
+            f"The request was signed at {request_time} for {date}, but it is now {now_text}."
             " The times may differ by at most 15 minutes."
         )
         raise AwsError("RequestExpired", error_message)

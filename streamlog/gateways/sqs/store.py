@@ -44,10 +44,13 @@ CACHED_MAX: Final = 4_096
 FILTERS_MAX: Final = 1_024
 POLLS_MAX: Final = 900
 """The most long polls per client. A connection carries 1,000 calls, and further ones wait."""
-REFUSED_KEY_S: Final = 60.0
+REFUSED_KEY_RETRY_S: Final = 60.0
 """How long the gateway's background work avoids a key that the cluster has refused."""
 _NO_CACHE_LABEL: Final = "changing_ms"
-"""The label that tells all gateways not to cache a description, because it is about to change."""
+"""The name of the queue label that tells all gateways not to cache a queue's or topic's description.
+
+It is set just before a change that must apply at once, and holds the time at which it was set.
+"""
 _NO_CACHE_MS: Final = 60_000
 _TOPIC_SETTINGS: Final[Mapping[str, str | int]] = {
     "max.batch.bytes": 2 << 20,
@@ -64,12 +67,15 @@ class ResourceStore:
     """
 
     def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
-        self._secret = secret
+        self._api_key_secret = secret
         self.user: str | None = None
         """The principal. It is empty without a login, and None while it is not known."""
         self.login_retry_at_s = 0.0
         self.delivery_slots = asyncio.Semaphore(CALLS_AT_ONCE)
-        """Bounds the subscriptions that are served at the same time, and so their memory."""
+        """A semaphore that limits how many SNS subscriptions are delivered to at once with this API key.
+
+        This bounds the memory that the deliveries use.
+        """
         self.compile_filter_cached = lru_cache(FILTERS_MAX)(filter_policy.compile_policy)
         """Compiles filter policies with a cache per key, so that no user can evict another's entries."""
         self._thread_lock = asyncio.Lock()
@@ -89,10 +95,10 @@ class ResourceStore:
             with suppress(ClientError):
                 await client.close(0)
 
-    async def run_in_thread(self, work: Callable[[], T]) -> T:
+    async def run_in_thread(self, computation: Callable[[], T]) -> T:
         """Run a long computation in a thread. Each API key occupies at most one thread at a time."""
         async with self._thread_lock:
-            return await asyncio.to_thread(work)
+            return await asyncio.to_thread(computation)
 
     async def identify_user(self) -> str:
         """Return the principal of this store's login, or an empty text if it has none."""
@@ -107,13 +113,13 @@ class ResourceStore:
 
     def mark_login_refused(self) -> None:
         """Record that the cluster has refused the login, and pause its use in background work."""
-        self.user, self.login_retry_at_s = None, time.monotonic() + REFUSED_KEY_S
+        self.user, self.login_retry_at_s = None, time.monotonic() + REFUSED_KEY_RETRY_S
 
     def sign(self, claim: str) -> str:
         """Return a short HMAC of `claim` under this store's API key, or "" if there is no key."""
-        if self._secret is None:
+        if self._api_key_secret is None:
             return ""
-        digest = hmac.digest(self._secret.encode(), claim.encode(), "sha256")
+        digest = hmac.digest(self._api_key_secret.encode(), claim.encode(), "sha256")
         return urlsafe_b64encode(digest)[:PROOF_CHARACTERS].decode()
 
     async def check_may_read(self, resource: AwsResource) -> None:
@@ -132,7 +138,9 @@ class ResourceStore:
 
         The answer is cached for CACHE_S.
         """
-        expires_at_s, is_allowed = self._may_send_cache.get(key := " ".join(queues), (0.0, False))
+        expires_at_s, is_allowed = self._may_send_cache.get(
+            cache_key := " ".join(queues), (0.0, False)
+        )
         if time.monotonic() >= expires_at_s:
             is_allowed = False
             with suppress(PermissionDenied, AuthenticationFailed):
@@ -142,7 +150,7 @@ class ResourceStore:
                 is_allowed = True
             if len(self._may_send_cache) >= CACHED_MAX:
                 self._may_send_cache.clear()
-            self._may_send_cache[key] = time.monotonic() + CACHE_S, is_allowed
+            self._may_send_cache[cache_key] = time.monotonic() + CACHE_S, is_allowed
         return is_allowed
 
     async def find(self, service: str, name: str, *, cached: bool = False) -> AwsResource | None:
@@ -153,28 +161,30 @@ class ResourceStore:
         """
         if not is_valid_name(service, name):
             return None
-        key = stored_name(service, name)
-        cached_resource = self._resource_cache.get(key) if cached else None
+        name_in_cluster = stored_name(service, name)
+        cached_resource = self._resource_cache.get(name_in_cluster) if cached else None
         if cached_resource and time.monotonic() < cached_resource.described_at_s + CACHE_S:
             return cached_resource
-        return await self.describe(key)
+        return await self.describe(name_in_cluster)
 
-    async def describe(self, key: str) -> AwsResource | None:
-        """Fetch the SQS queue or SNS topic whose name in the cluster is `key`, or return None."""
+    async def describe(self, name_in_cluster: str) -> AwsResource | None:
+        """Fetch the SQS queue or SNS topic whose name in the cluster is `name_in_cluster`, or return None."""
         cache = self._resource_cache
         requested_at_s = time.monotonic()
         try:
-            resource = AwsResource(await self._admin.describe_queue(key), requested_at_s)
+            resource = AwsResource(
+                await self._admin.describe_queue(name_in_cluster), requested_at_s
+            )
         except QueueUnknown:
-            cache.pop(key, None)
+            cache.pop(name_in_cluster, None)
             return None
         if len(cache) >= CACHED_MAX:
             cache.clear()
-        changing_ms = (
+        no_cache_since_ms = (
             parse_bounded_int(resource.description.labels.get(_NO_CACHE_LABEL), 0, 1 << 47) or 0
         )
-        if abs(now_ms() - changing_ms) > _NO_CACHE_MS:
-            cache[key] = resource
+        if abs(now_ms() - no_cache_since_ms) > _NO_CACHE_MS:
+            cache[name_in_cluster] = resource
         return resource
 
     def _clear_cache(self) -> None:

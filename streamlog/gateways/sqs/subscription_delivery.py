@@ -1,9 +1,11 @@
-"""Delivers the messages of one subscription from its topic's log, with the permissions of its owner.
+"""Copies an SNS topic's messages to one subscription's queue, with the permissions of its owner.
 
 Several gateways may do this at the same time without a lock. Each stores the copies in the order of
-the log, and a queue ignores a copy that it already has, so the queue gets them once and in order.
+the topic's log, and a queue ignores a copy that it already has, so the queue gets them once and in
+order.
 
-Invariant: `position` passes a message only when its copy is stored, or no queue exists to take it.
+Invariant: the delivery offset, `position`, passes a message only when its copy is stored, or no
+queue exists to take it.
 """
 
 from __future__ import annotations
@@ -48,7 +50,10 @@ class SubscriptionDeliverer:
         self.problem = ""
         """Why the last attempt failed. It is empty after a success."""
         self.save_denied_reason = ""
-        """Why the owner may not store the position, or "". Deliveries stop, or they would repeat."""
+        """Why the subscription's owner is not permitted to save the delivery offset, or "" if it may.
+
+        While this is set, deliveries stop, because they would be repeated from the last saved offset.
+        """
         self.is_running = self.is_lagging = False
         self._retry_at_s = 0.0
         self._verified_ownership_claim = ""
@@ -102,7 +107,7 @@ class SubscriptionDeliverer:
         subscription = self.subscription
         keys = self._keys
         owner = subscription.owner
-        claim = subscription.ownership_claim(self.topic)
+        ownership_claim = subscription.ownership_claim(self.topic)
         if not (stores := await keys.stores_of_owner(owner)):
             if not owner:
                 raise DeliveryBlocked(f"The subscription has no owner. {_TAKE_OWNERSHIP_HINT}")
@@ -110,13 +115,13 @@ class SubscriptionDeliverer:
                 f"This gateway has no valid key of the owner, {owner}. If that user was deleted, call"
                 " Subscribe again as another user. Otherwise, add one of its keys to the keys file."
             )
-        if owner and keys.verifies_signatures and claim != self._verified_ownership_claim:
-            proofs = {subscription.proof, *subscription.further_proofs}
-            if not any(store.sign(claim) in proofs for store in stores):
+        if owner and keys.verifies_signatures and ownership_claim != self._verified_ownership_claim:
+            owner_signatures = {subscription.proof, *subscription.further_proofs}
+            if not any(store.sign(ownership_claim) in owner_signatures for store in stores):
                 raise DeliveryBlocked(
                     f"No key of {owner} at this gateway has signed the subscription. {_TAKE_OWNERSHIP_HINT}"
                 )
-            self._verified_ownership_claim = claim
+            self._verified_ownership_claim = ownership_claim
         return stores[-1]
 
     async def unsaved_labels(self) -> LabelChanges:
@@ -126,24 +131,26 @@ class SubscriptionDeliverer:
         `owner_store` first, which checks that the owner has signed the subscription before.
         """
         saved_subscription = self.subscription
-        proofs = saved_subscription.further_proofs
+        owner_signatures = saved_subscription.further_proofs
         if (
             saved_subscription.proof
-            and (claim := saved_subscription.ownership_claim(self.topic))
+            and (ownership_claim := saved_subscription.ownership_claim(self.topic))
             == self._verified_ownership_claim
         ):
             newest_key_stores = (await self._keys.stores_of_owner(saved_subscription.owner))[
                 -PROOFS_MAX // 2 :
             ]
-            new_proofs = [
+            new_signatures = [
                 proof
                 for store in newest_key_stores
-                if (proof := store.sign(claim)) != saved_subscription.proof
+                if (proof := store.sign(ownership_claim)) != saved_subscription.proof
             ]
-            if not {*new_proofs} <= {*proofs}:
-                proofs = tuple(dict.fromkeys((*new_proofs, *proofs)))[:PROOFS_MAX]
+            if not {*new_signatures} <= {*owner_signatures}:
+                owner_signatures = tuple(dict.fromkeys((*new_signatures, *owner_signatures)))[
+                    :PROOFS_MAX
+                ]
         updated_subscription = replace(
-            saved_subscription, position=self.position, further_proofs=proofs
+            saved_subscription, position=self.position, further_proofs=owner_signatures
         )
         return (
             updated_subscription.progress_label(self.topic)
@@ -201,8 +208,8 @@ class SubscriptionDeliverer:
         else:
             self._target_offset = self.position
 
-    def _advance_delivered_offset(self, position: int) -> None:
-        self.position = max(self.position, position)
+    def _advance_delivered_offset(self, delivered_offset: int) -> None:
+        self.position = max(self.position, delivered_offset)
         self._progress_event.set()
         self._progress_event = asyncio.Event()
 

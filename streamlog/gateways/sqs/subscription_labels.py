@@ -32,7 +32,11 @@ from streamlog.model.redaction import REDACTED, redact_urls
 
 PROOF_CHARACTERS: Final = 11
 PROOFS_MAX: Final = 4
-"""The number of further proofs, which keep a subscription working when its owner's keys change."""
+"""The most additional signatures by its owner's API keys that an SNS subscription stores.
+
+A signature shows that the owner asked for the deliveries. The additional ones keep the
+subscription working when the owner's keys change.
+"""
 _FIELD_LABEL_PREFIX: Final = "subscription."
 _OWNER_LABEL_PREFIX: Final = "owner."
 _DELIVERED_LABEL_PREFIX: Final = "delivered."
@@ -49,11 +53,14 @@ class SnsSubscription:
     fields: Mapping[str, str]
     """Protocol, Endpoint, and the attributes that are set."""
     owner: str = ""
-    """A principal such as "User:ada". It is empty if nobody was logged in."""
+    """The user with whose permissions the subscription's messages are delivered, such as "User:ada".
+
+    It is empty if nobody was logged in.
+    """
     proof: str = ""
     further_proofs: tuple[str, ...] = ()
     position: int = 0
-    """The offset in the topic below which no message needs to be delivered."""
+    """The offset in the SNS topic from which messages remain to be delivered to this subscription."""
 
     @property
     def tag(self) -> str:
@@ -76,10 +83,12 @@ class SnsSubscription:
 
         A subscription with another protocol than SQS has none.
         """
-        policy = parse_json(self.fields.get("RedrivePolicy", ""))
-        fallback = policy.get("deadLetterTargetArn") if isinstance(policy, dict) else None
-        names = (name_in_arn(SQS, arn) for arn in (self.fields["Endpoint"], fallback))
-        return [] if self.is_pending else list(filter(None, names))
+        redrive_policy = parse_json(self.fields.get("RedrivePolicy", ""))
+        dead_letter_arn = (
+            redrive_policy.get("deadLetterTargetArn") if isinstance(redrive_policy, dict) else None
+        )
+        queue_names = (name_in_arn(SQS, arn) for arn in (self.fields["Endpoint"], dead_letter_arn))
+        return [] if self.is_pending else list(filter(None, queue_names))
 
     def ownership_claim(self, topic: AwsResource) -> str:
         """Return the text that the owner's API key signs to authorize this subscription's deliveries.
@@ -107,11 +116,13 @@ class SnsSubscription:
 
         Its length is fixed, so that an update always fits into the topic's limited space for labels.
         """
-        width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
-        proofs = "".join(f" {proof}" for proof in self.further_proofs).ljust(width)
+        signatures_width = PROOFS_MAX * (PROOF_CHARACTERS + 1) if self.proof else 0
+        signatures_text = "".join(f" {proof}" for proof in self.further_proofs).ljust(
+            signatures_width
+        )
         return {
             _DELIVERED_LABEL_PREFIX
-            + self.tag: f"{self.position:012d}{_creation_time_suffix(topic)}{proofs}"
+            + self.tag: f"{self.position:012d}{_creation_time_suffix(topic)}{signatures_text}"
         }
 
     def all_labels(self, topic: AwsResource) -> LabelChanges:
@@ -150,29 +161,29 @@ def _with_owner_and_position(topic: AwsResource, subscription: SnsSubscription) 
         _OWNER_LABEL_PREFIX + subscription.tag, ""
     ).partition(" ")
     proof, _, owner = proof_and_owner.partition(" ")
-    delivered_offset_text, _, proofs = labels.get(
+    delivered_offset_text, _, signatures_text = labels.get(
         _DELIVERED_LABEL_PREFIX + subscription.tag, ""
     ).partition(" ")
     offset_texts = (
         start_offset_text,
         delivered_offset_text.removesuffix(_creation_time_suffix(topic)),
     )
-    position = max(
+    delivered_offset = max(
         parse_bounded_int(offset_text, 0, _OFFSET_MAX) or 0 for offset_text in offset_texts
     )
-    further_proofs = tuple(proofs.split()[:PROOFS_MAX])
+    further_proofs = tuple(signatures_text.split()[:PROOFS_MAX])
     return SnsSubscription(
-        subscription.id, subscription.fields, owner, proof, further_proofs, position
+        subscription.id, subscription.fields, owner, proof, further_proofs, delivered_offset
     )
 
 
 def mask_endpoint(endpoint: str) -> str:
     """Replace the secrets in an endpoint's URL by asterisks. As at AWS, the user name stays visible."""
-    text = redact_urls(endpoint)
-    user = _USER_WITH_PASSWORD.match(endpoint)
-    if user and (login := f"://{REDACTED}@") in text:
-        text = f"{user[0]}{_MASK}@{text.partition(login)[2]}"
-    return text.replace(REDACTED, _MASK)
+    masked_url = redact_urls(endpoint)
+    user_match = _USER_WITH_PASSWORD.match(endpoint)
+    if user_match and (redacted_login := f"://{REDACTED}@") in masked_url:
+        masked_url = f"{user_match[0]}{_MASK}@{masked_url.partition(redacted_login)[2]}"
+    return masked_url.replace(REDACTED, _MASK)
 
 
 def masked_endpoint_labels(topic: AwsResource) -> LabelChanges:

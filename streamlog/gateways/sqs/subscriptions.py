@@ -1,8 +1,9 @@
-"""SNS: subscriptions.
+"""Implements the SNS actions that create, change, list and delete subscriptions.
 
-The id is derived from the protocol and the endpoint, so subscribing twice makes one subscription.
-The user who last called Subscribe or set the RedrivePolicy owns it, and must be allowed to read the
-topic and to send to its queues. `subscription_labels` says how it is stored.
+A subscription's id is derived from its protocol and endpoint, so subscribing twice makes one
+subscription. The user who last called Subscribe or set the RedrivePolicy owns the subscription, and
+must be allowed to read the topic and to send to its queues. `subscription_labels` says how a
+subscription is stored.
 """
 
 from __future__ import annotations
@@ -37,26 +38,30 @@ from streamlog.model import shares
 
 PAGE_SIZE: Final = 100
 PENDING_PROTOCOLS: Final = ("http", "https", "email", "email-json")
-"""Protocols whose subscriptions wait for a confirmation, for which the gateway never asks."""
+"""The SNS protocols whose subscriptions are accepted, but stay pending and never get messages.
+
+They would need a confirmation by the endpoint, for which the gateway never asks.
+"""
 LARGE_TOPIC_SUBSCRIPTIONS_MAX: Final = 100
 LABEL_BYTES: Final = 48 << 10
-"""The most bytes of a topic's labels that one user may fill.
+"""The most bytes that one user's subscriptions may take in the labels that store an SNS topic's data.
 
-Together with the reserve for other users, this fits into a queue's definition.
+Other users have a reserve beyond this. The total still fits into the definition of the streamlog
+queue that holds the labels.
 """
-_FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION_RULES)
+_SUBSCRIPTION_FIELD_NAMES: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION_RULES)
 
 
 def _subscription_summary(
     call: AwsCall, topic: AwsResource, subscription: SnsSubscription
 ) -> dict[str, str]:
     arn = call.arn(SNS, topic.name)
-    destination = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
+    protocol_and_endpoint = {key: subscription.fields[key] for key in ("Protocol", "Endpoint")}
     return {
         "SubscriptionArn": f"{arn}:{subscription.id}",
         "TopicArn": arn,
         "Owner": ACCOUNT,
-        **destination,
+        **protocol_and_endpoint,
     }
 
 
@@ -99,8 +104,8 @@ def check_max_message_size_allowed(
 
 
 def _check_filter(subscription: SnsSubscription) -> None:
-    if text := subscription.fields.get("FilterPolicy"):
-        filter_policy.compile_policy(text, on_body=subscription.filters_body)
+    if policy_json := subscription.fields.get("FilterPolicy"):
+        filter_policy.compile_policy(policy_json, on_body=subscription.filters_body)
 
 
 def _check_label_space(
@@ -157,8 +162,12 @@ def _ownership_labels(topic: AwsResource, subscription: SnsSubscription) -> Labe
 
     The owner's signature covers the dead-letter queue, so they are always written together.
     """
-    redrive = subscription.field_labels(["RedrivePolicy"])
-    return {**redrive, **subscription.owner_label(), **subscription.progress_label(topic)}
+    redrive_policy_label = subscription.field_labels(["RedrivePolicy"])
+    return {
+        **redrive_policy_label,
+        **subscription.owner_label(),
+        **subscription.progress_label(topic),
+    }
 
 
 async def _subscribe(call: AwsCall) -> ActionResult:
@@ -176,15 +185,17 @@ async def _subscribe(call: AwsCall) -> ActionResult:
     subscription_id = deterministic_uuid(
         topic.name, protocol, name_in_arn(SQS, endpoint) or endpoint
     )
-    address = {"Protocol": protocol, "Endpoint": endpoint}
-    new_subscription = SnsSubscription(subscription_id, {**address, **requested_values})
+    protocol_and_endpoint = {"Protocol": protocol, "Endpoint": endpoint}
+    new_subscription = SnsSubscription(
+        subscription_id, {**protocol_and_endpoint, **requested_values}
+    )
     _check_filter(new_subscription)
     subscriptions_by_id = subscriptions_of(topic)
     # Earlier releases derived the id from the password too.
     same_address_matches = (
         subscription
         for subscription in subscriptions_by_id.values()
-        if {*subscription.fields.items()} >= {*address.items()}
+        if {*subscription.fields.items()} >= {*protocol_and_endpoint.items()}
     )
     existing_subscription = subscriptions_by_id.get(subscription_id) or next(
         same_address_matches, None
@@ -208,12 +219,16 @@ async def _subscribe(call: AwsCall) -> ActionResult:
             owned_subscription = replace(
                 owned_subscription, position=await call.store.reader.find_offset(topic)
             )
-        fields = {} if existing_subscription else owned_subscription.field_labels(_FIELDS)
+        field_labels = (
+            {}
+            if existing_subscription
+            else owned_subscription.field_labels(_SUBSCRIPTION_FIELD_NAMES)
+        )
         await call.store.alter(
             topic,
             {
                 **stale_position_removals(topic),
-                **fields,
+                **field_labels,
                 **_ownership_labels(topic, owned_subscription),
             },
         )
@@ -224,13 +239,15 @@ async def _subscribe(call: AwsCall) -> ActionResult:
 
 
 async def _find_subscription(call: AwsCall) -> tuple[AwsResource, SnsSubscription] | None:
-    topic_arn, _, id_ = (arn := call.parameters.required_text("SubscriptionArn")).rpartition(":")
+    topic_arn, _, subscription_id = (
+        arn := call.parameters.required_text("SubscriptionArn")
+    ).rpartition(":")
     if topic_arn.count(":") != 5:
         raise invalid_parameter(
             "SubscriptionArn", arn, f"It must look like {call.arn(SNS, 'NAME')}:ID"
         )
     topic = await call.store.find(SNS, name_in_arn(SNS, topic_arn))
-    subscription = subscriptions_of(topic).get(id_) if topic else None
+    subscription = subscriptions_of(topic).get(subscription_id) if topic else None
     return (topic, subscription) if topic and subscription else None
 
 
@@ -300,10 +317,10 @@ def _subscription_page(call: AwsCall, topics: Iterable[AwsResource]) -> ActionRe
         for topic in topics
         for subscription in subscriptions_of(topic).values()
     )
-    page, token = call.paginate(
+    page, next_token = call.paginate(
         {summary["SubscriptionArn"]: summary for summary in summaries}, PAGE_SIZE
     )
-    return {"Subscriptions": page, "NextToken": token}
+    return {"Subscriptions": page, "NextToken": next_token}
 
 
 async def _list_subscriptions(call: AwsCall) -> ActionResult:

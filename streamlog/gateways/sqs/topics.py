@@ -36,13 +36,17 @@ _NAME_RULE_TEXT: Final = (
 
 def _current_attributes(topic: AwsResource) -> dict[str, str]:
     """Return the current values of an SNS topic's settable attributes."""
-    fifo = {"FifoTopic": "true", "ContentBasedDeduplication": "false"} if topic.is_fifo else {}
-    return {"DisplayName": "", **fifo, **topic.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX)}
+    fifo_defaults = (
+        {"FifoTopic": "true", "ContentBasedDeduplication": "false"} if topic.is_fifo else {}
+    )
+    return {"DisplayName": "", **fifo_defaults, **topic.labels_with_prefix(ATTRIBUTE_LABEL_PREFIX)}
 
 
-def _validate_attributes(name: str, requested_values: Mapping[str, str]) -> dict[str, str]:
-    rules = attributes.FIFO_TOPIC_RULES if name.endswith(".fifo") else attributes.TOPIC_RULES
-    return attributes.validate_attributes(rules, requested_values, SNS)
+def _validate_attributes(topic_name: str, requested_values: Mapping[str, str]) -> dict[str, str]:
+    validators_by_attribute = (
+        attributes.FIFO_TOPIC_RULES if topic_name.endswith(".fifo") else attributes.TOPIC_RULES
+    )
+    return attributes.validate_attributes(validators_by_attribute, requested_values, SNS)
 
 
 def _attribute_labels(requested_values: Mapping[str, str]) -> LabelChanges:
@@ -93,10 +97,10 @@ async def _delete_topic(call: AwsCall) -> ActionResult:
 
 async def _list_topics(call: AwsCall) -> ActionResult:
     names = await call.store.list_names(SNS)
-    topics, token = call.paginate(
+    topics, next_token = call.paginate(
         {name: {"TopicArn": call.arn(SNS, name)} for name in names}, PAGE_SIZE
     )
-    return {"Topics": topics, "NextToken": token}
+    return {"Topics": topics, "NextToken": next_token}
 
 
 async def _get_topic_attributes(call: AwsCall) -> ActionResult:

@@ -76,11 +76,11 @@ class ResourceWriter:
     async def _send_standard(
         self, destination: AwsResource, message: AwsMessage, delay_s: int
     ) -> SentAwsMessage:
-        message = _with_system_attributes(message, MessageId=(id_ := str(uuid4())))
+        message = _with_system_attributes(message, MessageId=(message_id := str(uuid4())))
         if delay_s:
-            await self._schedule(destination, message, delay_s, id_)
-            return SentAwsMessage(id_, None)
-        return SentAwsMessage(id_, None, await self._produce(destination, message, None))
+            await self._schedule(destination, message, delay_s, message_id)
+            return SentAwsMessage(message_id, None)
+        return SentAwsMessage(message_id, None, await self._produce(destination, message, None))
 
     async def _send_fifo(
         self, destination: AwsResource, messages: list[AwsMessage]
@@ -116,14 +116,14 @@ class ResourceWriter:
     ) -> int | None:
         """Return the offset of this message if it was stored before the deduplication scope changed."""
         for epoch in deduplication.earlier_epochs(destination, now_ms()):
-            probe = await self._producer.send(
+            probe_result = await self._producer.send(
                 destination.stored_name,
                 None,
                 record_id=epoch.record_id(message),
                 expires_at_ms=now_ms() - _DAY_MS,
             )
-            if probe.offset < epoch.end_offset:
-                return probe.offset
+            if probe_result.offset < epoch.end_offset:
+                return probe_result.offset
         return None
 
     async def _produce(
@@ -139,7 +139,7 @@ class ResourceWriter:
         return send_result.offset
 
     async def _schedule(
-        self, destination: AwsResource, message: AwsMessage, delay_s: int, id_: str
+        self, destination: AwsResource, message: AwsMessage, delay_s: int, message_id: str
     ) -> None:
         message = _with_system_attributes(message, SentTimestamp=str(now_ms()))
         try:
@@ -149,12 +149,12 @@ class ResourceWriter:
                 key=message.group_id or None,
                 headers=message.headers(),
                 delay=delay_s,
-                message_id=id_,
+                message_id=message_id,
             )
         except ClientError as error:
             if error.reason != Reason.SCHEDULE_ID_IN_USE.name:
                 raise
 
 
-def _with_system_attributes(message: AwsMessage, **system: str) -> AwsMessage:
-    return replace(message, system={**message.system, **system})
+def _with_system_attributes(message: AwsMessage, **system_attributes: str) -> AwsMessage:
+    return replace(message, system={**message.system, **system_attributes})

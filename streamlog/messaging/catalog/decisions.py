@@ -39,10 +39,17 @@ from streamlog.model.shares import SharedLimit
 
 ENTRIES_MAX: Final = 100_000
 STORED_QUEUES_MAX: Final = 12_000
-"""The most stored queues of a cluster. With its reserve, it fits the default number of coordinators."""
+"""The most messaging queues of a cluster that are stored in topics, as opposed to transient ones.
+
+Users who have few queues get a reserve beyond this limit. The total still fits the default number
+of queue coordinators.
+"""
 BYTES_PER_WEIGHT: Final = 128
 KEY_WORDS_PER_WEIGHT: Final = 8
-"""An entry's weight grows by 1 for this many words of a binding key, and per BYTES_PER_WEIGHT bytes."""
+"""How many words of a binding key make the binding count as one more entry against ENTRIES_MAX.
+
+Every `BYTES_PER_WEIGHT` bytes of an encoded catalog entry count as one more, too.
+"""
 
 
 def queue_locked_error(queue: CatalogQueue) -> StreamlogError:
@@ -75,12 +82,15 @@ class CatalogDraft:
 
         The catalog's version rises only if an entry has changed.
         """
-        previous = self.version
-        put = map(encode_entry, in_dependency_order(self._changed_entries.values()))
+        previous_version = self.version
+        encoded_entries = map(encode_entry, in_dependency_order(self._changed_entries.values()))
         if self._changed_entries or self._removed_keys:
-            self.version = max(previous + 1, version_min)
+            self.version = max(previous_version + 1, version_min)
         change = pb.Change(
-            previous=previous, version=self.version, removed=list(self._removed_keys), put=list(put)
+            previous=previous_version,
+            version=self.version,
+            removed=list(self._removed_keys),
+            put=list(encoded_entries),
         )
         self._changed_entries = {}
         self._removed_keys = {}
@@ -251,8 +261,8 @@ class CatalogDraft:
     def _remove_with_dependents(self, root_key: bytes) -> None:
         """Remove an entry, all that depends on it, and the auto-delete exchanges that it leaves unused."""
         topology = self.topology
-        keys = [root_key]
-        for key in keys:
+        keys_to_remove = [root_key]
+        for key in keys_to_remove:
             if (entry := topology.remove(key)) is None:
                 continue
             self._remove_from_owner_usage(entry)
@@ -260,14 +270,14 @@ class CatalogDraft:
             self._removed_keys[key] = None
             match entry:
                 case CatalogVirtualHost():
-                    keys += topology.dependent_keys("vhost", entry.name)
+                    keys_to_remove += topology.dependent_keys("vhost", entry.name)
                 case CatalogMember():
-                    keys += topology.dependent_keys("member", entry.member)
+                    keys_to_remove += topology.dependent_keys("member", entry.member)
                 case CatalogExchange():
-                    keys += topology.dependent_keys("source", entry.vhost, entry.name)
-                    keys += topology.dependent_keys(EXCHANGE, entry.vhost, entry.name)
+                    keys_to_remove += topology.dependent_keys("source", entry.vhost, entry.name)
+                    keys_to_remove += topology.dependent_keys(EXCHANGE, entry.vhost, entry.name)
                 case CatalogQueue():
-                    keys += topology.dependent_keys(QUEUE, entry.vhost, entry.name)
+                    keys_to_remove += topology.dependent_keys(QUEUE, entry.vhost, entry.name)
                     if not entry.node:
                         has_topic = not entry.source_topic
                         self._put_entry(
@@ -276,8 +286,10 @@ class CatalogDraft:
                             )
                         )
                 case CatalogBinding() if entry.source_key not in topology.matchers:
-                    if (source := topology.exchanges.get(entry.source_key)) and source.auto_delete:
-                        keys.append(entry_key(source))
+                    if (
+                        source_exchange := topology.exchanges.get(entry.source_key)
+                    ) and source_exchange.auto_delete:
+                        keys_to_remove.append(entry_key(source_exchange))
 
 
 def _is_stored_queue(entry: CatalogEntry) -> bool:
@@ -288,8 +300,8 @@ def entry_weight(entry: CatalogEntry) -> int:
     """Return how much a catalog entry counts against the catalog's size limit, ENTRIES_MAX."""
     if isinstance(entry, LiveRoute):  # Each node limits its own.
         return 0
-    words = entry.key.count(".") if isinstance(entry, CatalogBinding) else 0
-    return 1 + len(encode_entry(entry)) // BYTES_PER_WEIGHT + words // KEY_WORDS_PER_WEIGHT
+    key_dot_count = entry.key.count(".") if isinstance(entry, CatalogBinding) else 0
+    return 1 + len(encode_entry(entry)) // BYTES_PER_WEIGHT + key_dot_count // KEY_WORDS_PER_WEIGHT
 
 
 def _declared_options(entry: CatalogEntry) -> dict[str, object]:

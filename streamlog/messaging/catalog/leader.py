@@ -40,9 +40,12 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 LEASE_S: Final = 3.0
 POLL_S: Final = 0.75
-LEADERSHIP_CONFIRMED_S: Final = 0.5
-"""For how long the leader grants leases after a majority has confirmed that it leads."""
-LEASE_LAPSED_S: Final = 1.1 * (LEASE_S + LEADERSHIP_CONFIRMED_S)
+LEADERSHIP_CONFIRMATION_VALID_S: Final = 0.5
+"""How long the catalog's leader trusts a majority's confirmation that it still leads.
+
+During that time it renews the nodes' leases without asking the majority again.
+"""
+LEASE_LAPSED_S: Final = 1.1 * (LEASE_S + LEADERSHIP_CONFIRMATION_VALID_S)
 """The time after which a node's lease has certainly ended, even if its clock runs a tenth slower."""
 MEMBER_TIMEOUT_S: Final = 10.0
 """How long a node's process may be silent before it is removed with its transient queues."""
@@ -50,7 +53,7 @@ COMMANDS_MAX: Final = 10_000
 COMMANDS_PER_BATCH: Final = 100
 RECENT_CHANGES_BYTES: Final = 1 << 20
 """The size of the recent changes that the leader keeps. A node that is further behind gets a snapshot."""
-VERSIONS_PER_RECOVERY: Final = 1 << 48
+VERSIONS_PER_RECOVERY_EPOCH: Final = 1 << 48
 
 _LOG = logging.getLogger(__name__)
 _Result = pb.Outcome | StreamlogError
@@ -59,8 +62,8 @@ LeaderTask = Callable[["CatalogReplica"], Coroutine[Any, Any, None]]
 
 def log_failure(error: BaseException) -> None:
     """Log the failure of a task of the messaging core."""
-    defect = None if isinstance(error, ReplicationError) else error
-    _LOG.error("messaging_failed", exc_info=defect, extra={"reason": str(error)})
+    unexpected_error = None if isinstance(error, ReplicationError) else error
+    _LOG.error("messaging_failed", exc_info=unexpected_error, extra={"reason": str(error)})
 
 
 @dataclass(slots=True)
@@ -72,9 +75,9 @@ class _Follower:
     epoch: int = 0
     node: int = 0
     silent_rounds: int = 0
-    """The polling intervals without contact.
+    """The number of `POLL_S` intervals that have passed since the node last polled the leader.
 
-    Unlike a time, this does not grow while the leader pauses.
+    Unlike an elapsed time, this does not grow while the leader itself is paused.
     """
 
 
@@ -98,7 +101,7 @@ class CatalogLeader:
         self._worker = worker
         self._monotonic_s = asyncio.get_running_loop().time
         self._term_started_s = self._monotonic_s()
-        self._leadership_confirmed_s = -LEADERSHIP_CONFIRMED_S
+        self._leadership_confirmed_s = -LEADERSHIP_CONFIRMATION_VALID_S
         self._followers: dict[int, _Follower] = {}
         self._full_disk_nodes: set[int] = set()
         """The nodes that have last reported a full disk."""
@@ -144,14 +147,14 @@ class CatalogLeader:
         (self._full_disk_nodes.add if request.is_disk_full else self._full_disk_nodes.discard)(
             caller.node
         )
-        if is_known := version == replica.state.version or version in self._recent_changes:
+        if is_version_known := version == replica.state.version or version in self._recent_changes:
             follower.version = max(follower.version, version)
             self._change_signal.notify()
         if not replica.state.has_entry(member := CatalogMember(caller.member, caller.node)):
             await self._submit(pb.ACTION_DECLARE, member)
         if (
             now_s := self._monotonic_s()
-        ) >= self._leadership_confirmed_s + LEADERSHIP_CONFIRMED_S or not is_known:
+        ) >= self._leadership_confirmed_s + LEADERSHIP_CONFIRMATION_VALID_S or not is_version_known:
             await replica.read(bool)
             self._leadership_confirmed_s = max(self._leadership_confirmed_s, now_s)
         if request.waits:
@@ -163,9 +166,11 @@ class CatalogLeader:
             response.changes.add().ParseFromString(self._recent_changes[version])
             version = response.changes[-1].version
         if version != replica.state.version:
-            entries = CatalogState(replica.state.version, replica.state.buckets)
+            state_without_hub_rows = CatalogState(replica.state.version, replica.state.buckets)
             response = self._response_with_disk_status()
-            response.snapshot = await self._worker.run(partial(CatalogMachine().snapshot, entries))
+            response.snapshot = await self._worker.run(
+                partial(CatalogMachine().snapshot, state_without_hub_rows)
+            )
         return response
 
     def _response_with_disk_status(self) -> pb.FollowResponse:
@@ -227,10 +232,10 @@ class CatalogLeader:
         return follower
 
     async def _wait_while_leading(
-        self, is_met: Callable[[], object], timeout_s: float | None = None
+        self, condition: Callable[[], object], timeout_s: float | None = None
     ) -> None:
         """Wait for a condition or a timeout. Raises LEADERSHIP_LOST if the term ends first."""
-        await self._change_signal.wait_until(lambda: self._has_ended or is_met(), timeout_s)
+        await self._change_signal.wait_until(lambda: self._has_ended or condition(), timeout_s)
         if self._has_ended:
             raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging catalog has a new leader")
 
@@ -258,7 +263,7 @@ class CatalogLeader:
                     self._followers.setdefault(entry.member, _Follower(self._term_started_s))
             while await self._commit_next_batch(draft):
                 pass
-            await asyncio.sleep(LEADERSHIP_CONFIRMED_S)
+            await asyncio.sleep(LEADERSHIP_CONFIRMATION_VALID_S)
 
     async def _commit_next_batch(self, draft: CatalogDraft) -> bool:
         """Apply the waiting commands to the draft, and commit them as one change of the catalog.
@@ -301,10 +306,10 @@ class CatalogLeader:
             for member, follower in list(self._followers.items()):
                 follower.silent_rounds += 1
                 if follower.silent_rounds * POLL_S > MEMBER_TIMEOUT_S:
-                    heard_s = follower.last_contact_s
+                    last_contact_before_removal_s = follower.last_contact_s
                     with suppress(StreamlogError):
                         await self._submit(pb.ACTION_DELETE, CatalogMember(member))
-                        if follower.last_contact_s == heard_s:
+                        if follower.last_contact_s == last_contact_before_removal_s:
                             self._followers.pop(member, None)
 
 
@@ -335,7 +340,7 @@ class CatalogReplica(PartitionCoordinator[CatalogState, pb.Change, pb.Change, Ca
 
         It is higher than any version that a forced recovery may have lost.
         """
-        return recovery_epoch_of(self.term) * VERSIONS_PER_RECOVERY
+        return recovery_epoch_of(self.term) * VERSIONS_PER_RECOVERY_EPOCH
 
     def create_leader_state(self) -> CatalogLeader:
         return CatalogLeader(self, self._worker)
@@ -393,8 +398,8 @@ class CatalogReplicas(CoordinatorSet[CatalogReplica]):
         self._start_once_topic_exists()
 
     def create_coordinator(self, group: ReplicatedGroup) -> CatalogReplica:
-        hub = 0 if self.topic.name == MESSAGING_TOPIC else group.creation.partition + 1
-        return CatalogReplica(group, hub, *self._replica_arguments)
+        hub_number = 0 if self.topic.name == MESSAGING_TOPIC else group.creation.partition + 1
+        return CatalogReplica(group, hub_number, *self._replica_arguments)
 
     def on_failure(self, error: BaseException) -> None:
         log_failure(error)

@@ -53,8 +53,8 @@ class LiveRouteIndex:
                 self._wildcard_trie.match(key, {}) if self._wildcard_trie.children else ()
             ):
                 matching_routes += self.routes[WORDS, binding.key]
-            for glob, matches in self._glob_matchers.items():
-                if matches(key):
+            for glob, matches_glob in self._glob_matchers.items():
+                if matches_glob(key):
                     matching_routes += self.routes[GLOB, glob]
             self._last_match = key, matching_routes
         return self._last_match[1]

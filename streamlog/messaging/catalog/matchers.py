@@ -61,8 +61,10 @@ class HeadersMatcher:
                 or (type(value) is type(expected_value) and value == expected_value)
             )
 
-        for binding, (needs_all, expected_headers) in self._conditions.items():
-            if (all if needs_all else any)(map(has, expected_headers, expected_headers.values())):
+        for binding, (must_match_all, expected_headers) in self._conditions.items():
+            if (all if must_match_all else any)(
+                map(has, expected_headers, expected_headers.values())
+            ):
                 yield binding
 
 

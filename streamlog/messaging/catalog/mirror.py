@@ -48,7 +48,10 @@ class CatalogMirror:
         self.version = 0
         self.changes = ChangeSignal()
         self.watchers: list[Callable[[CatalogEntry | None, CatalogEntry | None], None]] = []
-        """Callbacks that get the old and the new form of each entry that has changed."""
+        """Callbacks that get the old and the new form of each catalog entry that has changed.
+
+        The old form is None for a new entry, and the new form is None for a removed one.
+        """
         self._monotonic_s = asyncio.get_running_loop().time
         self._lease_end_s = -inf
         self.lease_held_since_s = inf
@@ -90,10 +93,10 @@ class CatalogMirror:
 
         This node's copy includes the change when the call returns.
         """
-        data = b"" if entry is None else encode_entry(entry)
+        encoded_entry = b"" if entry is None else encode_entry(entry)
 
         async def attempt() -> bool:
-            outcome = await self._send_command(action, data)
+            outcome = await self._send_command(action, encoded_entry)
             await self.wait_for_version(outcome.version)
             return outcome.changed
 
@@ -103,9 +106,9 @@ class CatalogMirror:
         """Wait until this node's copy of the catalog has reached this version."""
         await self.changes.wait_until(lambda: self.version >= version)
 
-    async def _send_command(self, action: pb.Action, entry: bytes) -> pb.Outcome:
+    async def _send_command(self, action: pb.Action, encoded_entry: bytes) -> pb.Outcome:
         catalog_partition = (await self._topic.get_or_create()).topic_id, 0
-        command = pb.Command(caller=self.caller, action=action, entry=entry)
+        command = pb.Command(caller=self.caller, action=action, entry=encoded_entry)
         try:
             return await self._calls.call(catalog_partition, "ChangeCatalog", command, pb.Outcome)
         except BaseException as error:
@@ -116,9 +119,11 @@ class CatalogMirror:
     async def follow_leader(self, topic_id: int) -> None:
         """Poll the leader for changes and renew the lease, until this is cancelled."""
         while True:
-            requested_s = self._monotonic_s()
-            waits = requested_s + 2 * POLL_S < self._lease_end_s
-            request = pb.FollowRequest(caller=self.caller, version=self.version, waits=waits)
+            requested_at_s = self._monotonic_s()
+            may_long_poll = requested_at_s + 2 * POLL_S < self._lease_end_s
+            request = pb.FollowRequest(
+                caller=self.caller, version=self.version, waits=may_long_poll
+            )
             request.is_disk_full = self._disk_space.is_full
             try:
                 response = await self._calls.call(
@@ -135,7 +140,7 @@ class CatalogMirror:
             self.nodes_with_disk_space = {*response.nodes_with_room}
             if not self.is_current:
                 self.lease_held_since_s = self._monotonic_s()
-            self._lease_end_s = requested_s + LEASE_S
+            self._lease_end_s = requested_at_s + LEASE_S
             self.changes.notify()
 
     async def leave(self) -> None:

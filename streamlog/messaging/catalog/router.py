@@ -35,34 +35,38 @@ def route_message(
     topology: Topology,
     vhost: str,
     message: Envelope,
-    start: str,
+    start_exchange: str,
     passed_exchanges: list[str] | None = None,
 ) -> list[CatalogBinding]:
-    """Return one binding for each distinct destination that is reached from the exchange `start`.
+    """Return one binding for each distinct destination that is reached from the exchange `start_exchange`.
 
     The default exchange has an implied binding for each queue and each topic. The exchanges that the
     message passes are appended to `passed_exchanges`.
     """
     headers = message.headers or {}
-    keys = routing_keys_of(message) if headers else [message.routing_key]
+    routing_keys = routing_keys_of(message) if headers else [message.routing_key]
     bindings_by_destination: dict[tuple[str, str], CatalogBinding] = {}
-    exchanges_to_visit = [start]
-    visited_exchanges = {start: None}
-    for name in exchanges_to_visit:
-        if (exchange := topology.exchange(vhost, name)) is None:
+    exchanges_to_visit = [start_exchange]
+    visited_exchanges = {start_exchange: None}
+    for exchange_name in exchanges_to_visit:
+        if (exchange := topology.exchange(vhost, exchange_name)) is None:
             continue
         if exchange.type == DELAYED_EXCHANGE_TYPE and requested_delay_ms(headers) > 0:
             matched_bindings = [
-                CatalogBinding(vhost, name, DELAY, names.forwarding_queue_name(name))
+                CatalogBinding(
+                    vhost, exchange_name, DELAY, names.forwarding_queue_name(exchange_name)
+                )
             ]
-        elif not name:
+        elif not exchange_name:
             matched_bindings = [
                 binding
-                for key in keys
+                for key in routing_keys
                 for binding in _default_exchange_bindings(topology, vhost, key)
             ]
-        elif matcher := topology.matchers.get((vhost, name)):
-            matched_bindings = [binding for key in keys for binding in matcher.match(key, headers)]
+        elif matcher := topology.matchers.get((vhost, exchange_name)):
+            matched_bindings = [
+                binding for key in routing_keys for binding in matcher.match(key, headers)
+            ]
             if binding_filters := topology.binding_filters:
                 matched_bindings = [
                     binding
@@ -78,7 +82,7 @@ def route_message(
             matched_bindings = (
                 []
                 if alternate_exchange is None
-                else [CatalogBinding(vhost, name, EXCHANGE, alternate_exchange)]
+                else [CatalogBinding(vhost, exchange_name, EXCHANGE, alternate_exchange)]
             )
         for binding in matched_bindings:
             if binding.kind != EXCHANGE:
@@ -86,13 +90,13 @@ def route_message(
             elif binding.destination not in visited_exchanges:
                 visited_exchanges[binding.destination] = None
                 exchanges_to_visit.append(binding.destination)
-    if start == names.TOPIC_EXCHANGE and message.properties.get("retain"):
+    if start_exchange == names.TOPIC_EXCHANGE and message.properties.get("retain"):
         bindings_by_destination = {
             key: binding
             for key, binding in bindings_by_destination.items()
             if binding.kind != SUBSCRIBERS
         }
-        bindings_by_destination[RETAINED, ""] = CatalogBinding(vhost, start, RETAINED, "")
+        bindings_by_destination[RETAINED, ""] = CatalogBinding(vhost, start_exchange, RETAINED, "")
     if names.TOPIC_EXCHANGE in visited_exchanges and topology.live_routes(
         vhost, message.routing_key
     ):
@@ -108,15 +112,15 @@ def routing_keys_of(message: Envelope) -> list[str]:
 
 
 def passes_through_exchange(
-    topology: Topology, vhost: str, message: Envelope, start: str, exchange: str
+    topology: Topology, vhost: str, message: Envelope, start_exchange: str, exchange: str
 ) -> bool:
     """Return whether a message passes through an exchange, now or after its delay."""
     headers = message.headers or {}
     passed_exchanges = list[str]()
-    route_message(topology, vhost, message, start, passed_exchanges)
+    route_message(topology, vhost, message, start_exchange, passed_exchanges)
     if (delay_ms := requested_delay_ms(headers)) > 0:
         message_after_delay = replace(message, headers={**headers, DELAY_HEADER: -delay_ms})
-        route_message(topology, vhost, message_after_delay, start, passed_exchanges)
+        route_message(topology, vhost, message_after_delay, start_exchange, passed_exchanges)
     return exchange in passed_exchanges
 
 

@@ -1,4 +1,7 @@
-"""The state machine of `__messaging`, which has two versioned maps: entries and the hub's rows.
+"""The replicated state machine of `__messaging`, which stores the catalog and an MQTT hub's state.
+
+It has two maps, each with its own version. One holds the catalog's entries. The other holds the
+hub's *rows*, which are numbered items such as sessions, subscriptions and messages.
 
 The rules are in `decisions` and in the hub. The machine only makes sure that each change applies to
 the version on which it was decided.
@@ -15,7 +18,9 @@ from streamlog.messaging.v1 import catalog_pb2 as pb
 from streamlog.model.messaging.entries import ENTRY_KINDS, CatalogEntry, entry_key
 
 ROW_BUCKETS: Final = 1_024
-_CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in ENTRY_KINDS.items()}
+_ENTRY_CLASS_BY_KIND_NAME: Final[dict[str | None, Any]] = {
+    name: kind for kind, (name, _) in ENTRY_KINDS.items()
+}
 
 
 def encode_entry(entry: CatalogEntry) -> bytes:
@@ -23,14 +28,14 @@ def encode_entry(entry: CatalogEntry) -> bytes:
     return pb.Entry(**{ENTRY_KINDS[type(entry)].name: entry._asdict()}).SerializeToString()
 
 
-def decode_entry(data: bytes) -> CatalogEntry:
+def decode_entry(encoded_entry: bytes) -> CatalogEntry:
     """Parse a serialized catalog entry. Raises ValueError if only a newer release knows its kind."""
-    message = pb.Entry.FromString(data)
-    if (name := message.WhichOneof("kind")) is None:
+    message = pb.Entry.FromString(encoded_entry)
+    if (kind_name := message.WhichOneof("kind")) is None:
         raise ValueError("the messaging catalog has an entry that only a newer release knows")
-    entry_class = _CLASSES[name]
-    fields = getattr(message, name)
-    values = (getattr(fields, field_name) for field_name in entry_class._fields)
+    entry_class = _ENTRY_CLASS_BY_KIND_NAME[kind_name]
+    kind_message = getattr(message, kind_name)
+    values = (getattr(kind_message, field_name) for field_name in entry_class._fields)
     entry: CatalogEntry = entry_class._make(
         value if isinstance(value, str | int) else tuple(value) for value in values
     )
@@ -38,10 +43,11 @@ def decode_entry(data: bytes) -> CatalogEntry:
 
 
 class CatalogState(NamedTuple):
-    """The committed catalog entries, and the stored rows of the MQTT hub that shares their log.
+    """The committed entries of the messaging catalog, and the state of the MQTT hub that shares their log.
 
-    The entries are divided into buckets by the first byte of their keys, so that a change copies only
-    one small dict.
+    The hub's state is in `rows`: numbered, serialized items such as sessions and messages. The entries
+    are divided into buckets by the first byte of their keys, so that a change copies only one small
+    dict.
     """
 
     version: int = 0
@@ -54,7 +60,10 @@ class CatalogState(NamedTuple):
         return (key := entry_key(entry)) in self.buckets[key[0]]
 
     def sorted_rows(self) -> list[tuple[int, bytes]]:
-        """Return the MQTT hub's stored rows as (row number, serialized row), sorted by number."""
+        """Return the MQTT hub's stored items as (number, serialized item) pairs, sorted by number.
+
+        Each item, or row, is a session, a subscription, a message or another part of the hub's state.
+        """
         return sorted([row for bucket in self.rows for row in bucket.items()])
 
     def entries(self) -> list[CatalogEntry]:
@@ -78,13 +87,14 @@ class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
 
     def decide(self, state: CatalogState, command: pb.Change) -> CommandDecision[pb.Change]:
         if command.HasField("rows"):  # The hub repeats a change whose outcome it does not know.
-            rows = command.rows
-            is_new = rows.previous == state.rows_version < rows.version
-            is_accepted = is_new or rows.version == state.rows_version
+            rows_change = command.rows
+            is_new = rows_change.previous == state.rows_version < rows_change.version
+            is_accepted = is_new or rows_change.version == state.rows_version
             return CommandDecision((command,) if is_new else (), is_accepted)
-        follows = command.previous == state.version
+        builds_on_current_version = command.previous == state.version
         return CommandDecision(
-            (command,) if follows and command.version > state.version else (), follows
+            (command,) if builds_on_current_version and command.version > state.version else (),
+            builds_on_current_version,
         )
 
     def replay(self, state: CatalogState, record: pb.Change, offset: Position) -> CatalogState:
@@ -119,12 +129,12 @@ class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
         # Serialized messages can be joined, and small steps let other threads run.
         buffer = BytesIO()
         buffer.write(pb.Change(version=state.version, put=encoded_entries).SerializeToString())
-        for index, bucket in enumerate(state.rows if state.rows_version else ()):
-            if bucket or not index:
-                rows = pb.RowsChange(
+        for bucket_index, bucket in enumerate(state.rows if state.rows_version else ()):
+            if bucket or not bucket_index:
+                rows_change = pb.RowsChange(
                     version=state.rows_version, numbers=bucket, values=bucket.values()
                 )
-                buffer.write(pb.Change(rows=rows).SerializeToString())
+                buffer.write(pb.Change(rows=rows_change).SerializeToString())
         return buffer.getvalue()  # This makes no second copy, as joining a list would.
 
     def restore(self, data: bytes) -> CatalogState:
@@ -133,12 +143,14 @@ class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
 
 def _apply_row_changes(state: CatalogState, change: pb.RowsChange) -> CatalogState:
     buckets = list(state.rows)
-    for number, value in zip(change.numbers, change.values, strict=True):
-        index = (number >> 6) % ROW_BUCKETS  # Rows of the same age tend to change together.
-        if buckets[index] is state.rows[index]:
-            buckets[index] = dict(buckets[index])
-        if value:
-            buckets[index][number] = value
+    for row_number, encoded_row in zip(change.numbers, change.values, strict=True):
+        bucket_index = (
+            row_number >> 6
+        ) % ROW_BUCKETS  # Rows of the same age tend to change together.
+        if buckets[bucket_index] is state.rows[bucket_index]:
+            buckets[bucket_index] = dict(buckets[bucket_index])
+        if encoded_row:
+            buckets[bucket_index][row_number] = encoded_row
         else:
-            buckets[index].pop(number, None)
+            buckets[bucket_index].pop(row_number, None)
     return state._replace(rows_version=change.version, rows=tuple(buckets))

@@ -57,7 +57,7 @@ class Topology:
         self.binding_filters: dict[CatalogBinding, Callable[[Envelope], bool]] = {}
         """The compiled selector or filter of each binding that has one."""
         self.live_indexes: dict[str, LiveRouteIndex] = {}
-        """The live routes of each virtual host that has any."""
+        """The index of the Redis and NATS subscriptions of each virtual host that has any."""
         self._dependents_by_parent: dict[_Parent, dict[bytes, None]] = {}
         for entry in in_dependency_order(entries):
             self.put(entry)
@@ -124,13 +124,15 @@ class Topology:
                 self.queues[entry.key] = entry
             case CatalogBinding():
                 if entry.source_key not in self.matchers:
-                    source = self.require_exchange(entry.vhost, entry.source)
-                    matching_type = exchange_options(source.type, source.arguments).matching_type
+                    source_exchange = self.require_exchange(entry.vhost, entry.source)
+                    matching_type = exchange_options(
+                        source_exchange.type, source_exchange.arguments
+                    ).matching_type
                     self.matchers[entry.source_key] = MATCHERS[matching_type]()
                 self.matchers[entry.source_key].add(entry)
                 with suppress(StreamlogError):  # Older releases took any arguments.
-                    if condition := compile_binding_filter(entry.arguments):
-                        self.binding_filters[entry] = condition
+                    if binding_filter := compile_binding_filter(entry.arguments):
+                        self.binding_filters[entry] = binding_filter
             case LiveRoute():
                 self.live_indexes.setdefault(entry.vhost, LiveRouteIndex()).add(entry)
         return replaced_entry
@@ -175,8 +177,8 @@ def _parents(entry: CatalogEntry) -> list[_Parent]:
         case CatalogQueue():
             return [("vhost", entry.vhost), ("member", entry.member), ("session", entry.session)]
         case CatalogBinding(vhost, source, kind, destination):
-            name = "" if kind == SUBSCRIBERS else destination
-            return [("vhost", vhost), ("source", vhost, source), (kind, vhost, name)]
+            destination_name = "" if kind == SUBSCRIBERS else destination
+            return [("vhost", vhost), ("source", vhost, source), (kind, vhost, destination_name)]
         case LiveRoute():
             return [("vhost", entry.vhost), ("member", entry.member)]
     return []

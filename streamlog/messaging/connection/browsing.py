@@ -22,25 +22,27 @@ BROWSE_BYTES: Final = 1 << 20
 
 async def browse(
     session: VirtualHostOperations,
-    name: str,
+    queue_name: str,
     from_number: int,
-    count: int,
+    max_message_count: int,
     group_id: str | None = None,
 ) -> list[Browsed]:
-    """Peek at up to `count` messages of a queue, starting at the sequence number `from_number`.
+    """Peek at up to `max_message_count` messages of a queue, starting at the sequence number `from_number`.
 
     Messages that are delivered but unacknowledged are included. The result is empty only if the queue
     has no such message. Raises StreamlogError.
     """
     session.core.require_version("peeks by sequence number", VERSION_WITH_STREAMS)
-    if count < 1:
-        error_message = f"the number of messages to peek at is {count}, but must be at least 1"
+    if max_message_count < 1:
+        error_message = (
+            f"the number of messages to peek at is {max_message_count}, but must be at least 1"
+        )
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-    queue = await session.find_queue(name, "take from")
+    queue = await session.find_queue(queue_name, "take from")
     guard = session.guard
     page_request = Browse(
         first=min(max(1, from_number), 1 << 63),
-        count=min(count, BROWSE_MESSAGES_MAX),
+        count=min(max_message_count, BROWSE_MESSAGES_MAX),
         group_id=None if group_id is None else to_bytes(group_id),
     )
     browsed_messages = list[Browsed]()
@@ -48,7 +50,7 @@ async def browse(
     while page_request.first and page_request.count and size_bytes < BROWSE_BYTES:
         await guard.wait_for_quota(QuotaKind.FETCH)
         response = await session.core.destinations.link_to(queue).call(browse=page_request)
-        guard.check("take from", QUEUE, name)
+        guard.check("take from", QUEUE, queue_name)
         guard.charge_quota(QuotaKind.FETCH, response.ByteSize())
         browsed_messages += response.browsed
         size_bytes += sum([message.ByteSize() for message in response.browsed])

@@ -23,7 +23,7 @@ from streamlog.messaging.connection.subscription import (
     QueuePosition,
 )
 from streamlog.messaging.guard import NATIVE_QUEUE, binding_source_resource
-from streamlog.messaging.hosts.fences import delete_sealed_queue
+from streamlog.messaging.hosts.fences import delete_queue_unless_cancelled
 from streamlog.messaging.transport.link import QueueLink, SettleOutcome
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
@@ -47,7 +47,10 @@ class FetchedMessage(NamedTuple):
 
 
 class _DeliveryOrigin(NamedTuple):
-    """The link and the consumer of an unsettled delivery, and the deadline for its settlement."""
+    """Where an unacknowledged delivery came from and went to, and by when it must be settled.
+
+    It has the link to the queue's host, and the consumer, which is None for a fetch without a consumer.
+    """
 
     link: QueueLink
     consumer: ChannelConsumer | None
@@ -85,7 +88,7 @@ class MessagingChannel:
 
     @property
     def remaining_prefetch(self) -> int:
-        """The number of further messages that the channel's prefetch allows."""
+        """How many more messages the channel may deliver before its unsettled ones reach its prefetch limit."""
         return self._prefetch - len(self.unsettled)
 
     def set_prefetch(self, prefetch: int) -> None:
@@ -135,8 +138,10 @@ class MessagingChannel:
             consumer.timeout_ms = UNLIMITED
         try:
             await link.subscribe(consumer)
-            ends_unused = queue.auto_delete or link.options.expires_ms
-            if ends_unused and not (queue.node or queue.was_consumed):  # The next host must know.
+            is_deleted_when_unused = queue.auto_delete or link.options.expires_ms
+            if is_deleted_when_unused and not (
+                queue.node or queue.was_consumed
+            ):  # The next host must know.
                 await core.mirror.execute(catalog.ACTION_UPDATE, queue._replace(was_consumed=True))
             self._check_may_consume(link)
         except BaseException:
@@ -202,22 +207,27 @@ class MessagingChannel:
                 link.settle(consumer.waiting_deliveries.pop(0).receipts[:], "unseen")
                 continue
             delivery = consumer.waiting_deliveries[0]
-            count = (
+            deliverable_count = (
                 consumer.remaining_credit
                 if consumer.auto_ack
                 else min(consumer.remaining_credit, self.remaining_prefetch)
             )
-            receipts = delivery.receipts[:count]
-            records = delivery.records[:count]
+            receipts = delivery.receipts[:deliverable_count]
+            records = delivery.records[:deliverable_count]
             if sequence_numbers := delivery.sequence_numbers:
                 consumer.positions = list(
-                    map(QueuePosition, sequence_numbers[:count], delivery.enqueued_at_ms)
+                    map(
+                        QueuePosition, sequence_numbers[:deliverable_count], delivery.enqueued_at_ms
+                    )
                 )
-                del sequence_numbers[:count], delivery.enqueued_at_ms[:count]
+                del (
+                    sequence_numbers[:deliverable_count],
+                    delivery.enqueued_at_ms[:deliverable_count],
+                )
             if len(receipts) == len(delivery.receipts):
                 consumer.waiting_deliveries.pop(0)
             else:
-                del delivery.receipts[:count], delivery.records[:count]
+                del delivery.receipts[:deliverable_count], delivery.records[:deliverable_count]
             consumer.remaining_credit -= len(receipts)
             first_delivery_number = self._register_deliveries(
                 link, consumer, receipts, auto_ack=consumer.auto_ack
@@ -237,9 +247,9 @@ class MessagingChannel:
     async def get_many(
         self, name: str, count: int, *, auto_ack: bool = False
     ) -> list[FetchedMessage]:
-        """Take up to `count` messages, and about 1 MiB at most.
+        """Take up to `count` messages from the queue `name` without a consumer, and about 1 MiB at most.
 
-        More than one needs cluster version 16.
+        A `count` above 1 needs cluster version 16.
         """
         if len(self.unsettled) >= UNSETTLED_MAX:
             error_message = (
@@ -306,9 +316,11 @@ class MessagingChannel:
             self._settle_on_link(link, receipts, "acknowledged")
             return first_delivery_number
         timeout_ms = consumer.timeout_ms if consumer else link.options.consumer_timeout_ms
-        origin = _DeliveryOrigin(link, consumer, self._core.clock.monotonic_ms() + timeout_ms)
+        delivery_origin = _DeliveryOrigin(
+            link, consumer, self._core.clock.monotonic_ms() + timeout_ms
+        )
         self.unsettled.update(
-            enumerate([(receipt, origin) for receipt in receipts], first_delivery_number)
+            enumerate([(receipt, delivery_origin) for receipt in receipts], first_delivery_number)
         )
         if consumer:
             consumer.unsettled_count += len(receipts)
@@ -320,38 +332,38 @@ class MessagingChannel:
         """Return the numbers of the unsettled deliveries up to and including this one."""
         return list(takewhile(last_delivery_number.__ge__, self.unsettled))
 
-    def receipts_of(self, numbers: Iterable[int]) -> dict[QueueLink, list[bytes]]:
+    def receipts_of(self, delivery_numbers: Iterable[int]) -> dict[QueueLink, list[bytes]]:
         """Return the receipts of these delivery numbers, grouped by the link to their queue.
 
         A receipt identifies a delivery at the queue's host. Deliveries that are already settled are
         left out.
         """
-        receipts: dict[QueueLink, list[bytes]] = {}
-        for receipt, origin in filter(None, map(self.unsettled.get, numbers)):
-            receipts.setdefault(origin.link, []).append(receipt)
-        return receipts
+        receipts_by_link: dict[QueueLink, list[bytes]] = {}
+        for receipt, origin in filter(None, map(self.unsettled.get, delivery_numbers)):
+            receipts_by_link.setdefault(origin.link, []).append(receipt)
+        return receipts_by_link
 
     def settle(self, numbers: Iterable[int], outcome: SettleOutcome) -> None:
         """Acknowledge, requeue or reject deliveries, whose numbers must be in `unsettled`.
 
         One call for many deliveries is cheaper than a call for each.
         """
-        was_limited = self.remaining_prefetch < WINDOW_MESSAGES
+        was_near_prefetch_limit = self.remaining_prefetch < WINDOW_MESSAGES
         if self.settle_callbacks:
             numbers = list(numbers)
-            for number in filter(self.settle_callbacks.__contains__, numbers):
-                self.settle_callbacks.pop(number)()
-        by_origin: dict[_DeliveryOrigin, list[bytes]] = {}
+            for delivery_number in filter(self.settle_callbacks.__contains__, numbers):
+                self.settle_callbacks.pop(delivery_number)()
+        receipts_by_origin: dict[_DeliveryOrigin, list[bytes]] = {}
         for receipt, origin in map(self.unsettled.pop, numbers):
-            by_origin.setdefault(origin, []).append(receipt)
-        for (link, consumer, _), receipts in by_origin.items():
+            receipts_by_origin.setdefault(origin, []).append(receipt)
+        for (link, consumer, _), receipts in receipts_by_origin.items():
             self._settle_on_link(link, receipts, outcome)
             if consumer:
                 consumer.unsettled_count -= len(receipts)
                 link.renew_credit(consumer)
                 if outcome in ("requeued", "returned", "unseen"):
                     consumer.preserve_session_order()
-        if was_limited:
+        if was_near_prefetch_limit:
             self.refresh_credit()
 
     def _settle_on_link(
@@ -387,7 +399,7 @@ class MessagingChannel:
                 raise
         else:
             if response.is_sealed:
-                await delete_sealed_queue(self._core.mirror, link.queue, response.fence)
+                await delete_queue_unless_cancelled(self._core.mirror, link.queue, response.fence)
 
     # Closing.
 

@@ -22,7 +22,7 @@ from streamlog.messaging.guard import (
     check_bindable_topic,
     check_owner_permission,
 )
-from streamlog.messaging.hosts.fences import delete_sealed_queue
+from streamlog.messaging.hosts.fences import delete_queue_unless_cancelled
 from streamlog.messaging.v1 import catalog_pb2 as catalog
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import is_temporary_error, retrying
@@ -55,7 +55,7 @@ from streamlog.queues.topics import require_topics
 COUNT_TIMEOUT_S: Final = 10.0
 """How long a deletion waits for a queue's message count. After that, it proceeds without the count."""
 
-_Access = tuple[str, str, str]
+_RequiredPermission = tuple[str, str, str]
 """A verb, a kind of resource and a name, for which a permission is checked."""
 
 
@@ -115,21 +115,28 @@ class VirtualHostOperations:
         arguments: Table | None = None,
     ) -> bool:
         """Create an exchange unless an equivalent one exists, and return whether it is new."""
-        text = serialize_arguments(arguments)
-        uses = [("declare", EXCHANGE, name)]
-        if (alternate := exchange_options(type_, text).alternate_exchange) is not None:
-            uses += [("take from", EXCHANGE, name), _permission_to_forward(EXCHANGE, alternate)]
-        await self._authorize(*uses)
+        arguments_json = serialize_arguments(arguments)
+        required_permissions = [("declare", EXCHANGE, name)]
+        if (
+            alternate_exchange := exchange_options(type_, arguments_json).alternate_exchange
+        ) is not None:
+            required_permissions += [
+                ("take from", EXCHANGE, name),
+                _permission_to_forward(EXCHANGE, alternate_exchange),
+            ]
+        await self._authorize(*required_permissions)
         if not name or name not in names.BUILT_IN_EXCHANGES:
             _check_not_reserved(EXCHANGE, name)
         flags = durable, auto_delete, internal
-        exchange = CatalogExchange(self.vhost, name, type_, *flags, text, self.guard.user)
+        exchange = CatalogExchange(self.vhost, name, type_, *flags, arguments_json, self.guard.user)
         is_new = await self._execute_and_audit(catalog.ACTION_DECLARE, exchange)
-        delays = self.core.mirror.topology.queues.get(
+        delay_queue = self.core.mirror.topology.queues.get(
             (self.vhost, names.forwarding_queue_name(name))
         )
-        if delays is not None:
-            await self._fetch_counts(delays)  # This makes the host create the delay queue's topic.
+        if delay_queue is not None:
+            await self._fetch_counts(
+                delay_queue
+            )  # This makes the host create the delay queue's topic.
         return is_new
 
     async def check_exchange_exists(self, name: str) -> None:
@@ -166,7 +173,7 @@ class VirtualHostOperations:
         name = name or f"{names.GENERATED_PREFIX}{random.getrandbits(96):024x}"
         options, required_permissions = (
             queue_options(arguments_json := serialize_arguments(arguments)),
-            list[_Access](),
+            list[_RequiredPermission](),
         )
         if options.dead_letter_exchange is not None:
             required_permissions.append(("take from", QUEUE, name))
@@ -192,7 +199,9 @@ class VirtualHostOperations:
             queue = queue._replace(owner_roles=guard.roles)
         return await self.create_queue(queue, required_permissions)
 
-    async def create_queue(self, queue: CatalogQueue, uses: Sequence[_Access] = ()) -> QueueCounts:
+    async def create_queue(
+        self, queue: CatalogQueue, uses: Sequence[_RequiredPermission] = ()
+    ) -> QueueCounts:
         """Create a queue whose name and permissions the caller has already checked.
 
         Protocol adapters call `declare_queue` instead.
@@ -251,30 +260,32 @@ class VirtualHostOperations:
     ) -> int:
         """Delete a queue, and return the number of ready messages that it had."""
         topology = await self._authorize(("delete", QUEUE, name))
-        messages = 0
+        ready_message_count = 0
         if (self.vhost, name) not in topology.queues:
             return 0
         await self.guard.wait_for_quota(QuotaKind.CHANGE)
         queue = self._require_accessible_queue(topology, name)
-        seal = pb.Seal(if_unused=if_unused, if_empty=if_empty)
+        seal_request = pb.Seal(if_unused=if_unused, if_empty=if_empty)
         if if_unused or if_empty:
-            messages = await retrying(lambda: self._delete_conditionally(queue, seal))
+            ready_message_count = await retrying(
+                lambda: self._delete_conditionally(queue, seal_request)
+            )
             self.guard.record_change("Delete", queue)
-            return messages
+            return ready_message_count
         with suppress(StreamlogError):
-            messages = (
-                await self.core.destinations.link_to(queue).call(COUNT_TIMEOUT_S, seal=seal)
+            ready_message_count = (
+                await self.core.destinations.link_to(queue).call(COUNT_TIMEOUT_S, seal=seal_request)
             ).messages
         self.guard.record_change("Delete", queue)
         await self.core.mirror.execute(catalog.ACTION_DELETE, queue)
-        return messages
+        return ready_message_count
 
-    async def _delete_conditionally(self, queue: CatalogQueue, seal: pb.Seal) -> int:
+    async def _delete_conditionally(self, queue: CatalogQueue, seal_request: pb.Seal) -> int:
         mirror = self.core.mirror
         seal_response = pb.CarryResponse()
         try:
-            seal_response = await self.core.destinations.link_to(queue).call(seal=seal)
-            await delete_sealed_queue(mirror, queue, seal_response.fence)
+            seal_response = await self.core.destinations.link_to(queue).call(seal=seal_request)
+            await delete_queue_unless_cancelled(mirror, queue, seal_response.fence)
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_QUEUE:
                 raise
@@ -355,25 +366,33 @@ class VirtualHostOperations:
         return sorted(binding for binding in bindings if binding.source == exchange)
 
     async def _prepare_binding(
-        self, source: str, kind: str, destination: str, key: str, arguments: Table | None
-    ) -> tuple[CatalogBinding | CatalogQueue, list[_Access]]:
+        self,
+        source: str,
+        destination_kind: str,
+        destination: str,
+        binding_key: str,
+        arguments: Table | None,
+    ) -> tuple[CatalogBinding | CatalogQueue, list[_RequiredPermission]]:
         """Validate a binding, and return its catalog entry and the permissions that it needs.
 
         If the source is a topic, the entry is an internal queue that forwards the topic to the
         exchange.
         """
-        names.check_name("binding key", key)
+        names.check_name("binding key", binding_key)
         if destination.startswith(names.TOPIC_PREFIX):
-            kind = TOPIC
+            destination_kind = TOPIC
             destination = destination.removeprefix(names.TOPIC_PREFIX)
         source_kind = TOPIC if source.startswith(names.TOPIC_PREFIX) else EXCHANGE
         source = source.removeprefix(names.TOPIC_PREFIX)
         guard = self.guard
-        required_permissions = [("take from", source_kind, source), ("send to", kind, destination)]
+        required_permissions = [
+            ("take from", source_kind, source),
+            ("send to", destination_kind, destination),
+        ]
         if source_kind == EXCHANGE:
             required_permissions = [
-                ("take from", *binding_source_resource(source, key)),
-                _permission_to_forward(kind, destination),
+                ("take from", *binding_source_resource(source, binding_key)),
+                _permission_to_forward(destination_kind, destination),
             ]
         topology = await self._authorize(*required_permissions)
         for _, resource_kind, name in required_permissions:
@@ -385,11 +404,18 @@ class VirtualHostOperations:
                 self._require_accessible_queue(topology, name)
         if source_kind == EXCHANGE:
             arguments_json = serialize_arguments(arguments)
-            roles = guard.roles if kind == TOPIC else ()
+            roles = guard.roles if destination_kind == TOPIC else ()
             return CatalogBinding(
-                self.vhost, source, kind, destination, key, arguments_json, guard.user, roles
+                self.vhost,
+                source,
+                destination_kind,
+                destination,
+                binding_key,
+                arguments_json,
+                guard.user,
+                roles,
             ), required_permissions
-        if kind != EXCHANGE or key not in ("", "#") or arguments:
+        if destination_kind != EXCHANGE or binding_key not in ("", "#") or arguments:
             restriction = (
                 "can be bound only to an exchange, with the key '' or '#' and without arguments"
             )
@@ -404,7 +430,7 @@ class VirtualHostOperations:
 
     # The steps that all operations share.
 
-    async def _authorize(self, *required_permissions: _Access) -> Topology:
+    async def _authorize(self, *required_permissions: _RequiredPermission) -> Topology:
         """Check the names, the call quota and the permissions, and return an up-to-date catalog."""
         for _, kind, name in required_permissions:
             names.check_name(kind, name)
@@ -420,7 +446,7 @@ class VirtualHostOperations:
 
         The call first waits until the user is within its quota of changes.
         """
-        verb = "Declare" if action == catalog.ACTION_DECLARE else "Delete"
+        audit_action = "Declare" if action == catalog.ACTION_DECLARE else "Delete"
         if (
             action == catalog.ACTION_DECLARE
             and entry_key(entry) not in self.core.mirror.topology.entries
@@ -431,14 +457,16 @@ class VirtualHostOperations:
         try:
             has_changed = await self.core.mirror.execute(action, entry)
         except StreamlogError as error:
-            self.guard.record_change(verb, entry, error.reason.name)
+            self.guard.record_change(audit_action, entry, error.reason.name)
             raise
         if has_changed:
-            self.guard.record_change(verb, entry)
+            self.guard.record_change(audit_action, entry)
         return has_changed
 
     async def _adopt_if_owner_denied(
-        self, existing_entry: CatalogQueue | CatalogBinding, required_permissions: Sequence[_Access]
+        self,
+        existing_entry: CatalogQueue | CatalogBinding,
+        required_permissions: Sequence[_RequiredPermission],
     ) -> None:
         """Make the caller the owner of a queue or binding whose owner has lost a permission in `required_permissions`."""
         with suppress(StreamlogError):
@@ -450,10 +478,10 @@ class VirtualHostOperations:
         self.guard.record_change("Adopt", adopted_entry)
 
 
-def _permission_to_forward(kind: str, name: str) -> _Access:
+def _permission_to_forward(kind: str, name: str) -> _RequiredPermission:
     """Return the permission that is needed to forward messages with any routing key to a destination."""
-    is_by_key = (kind, name) == (EXCHANGE, names.TOPIC_EXCHANGE)
-    return ("send to", BINDING_KEY, "#") if is_by_key else ("send to", kind, name)
+    is_checked_by_binding_key = (kind, name) == (EXCHANGE, names.TOPIC_EXCHANGE)
+    return ("send to", BINDING_KEY, "#") if is_checked_by_binding_key else ("send to", kind, name)
 
 
 async def _make_deletion_retriable(attempt: Callable[[], Awaitable[QueueCounts]]) -> QueueCounts:

@@ -43,7 +43,10 @@ class SubscriptionOptions(NamedTuple):
 
     name: str = ""
     client_id: str = ""
-    """The scope of the name, within the user and the virtual host."""
+    """The client id to which the subscription's name belongs.
+
+    Subscriptions with the same name are distinct if their client ids, users or virtual hosts differ.
+    """
     is_durable: bool = False
     is_shared: bool = False
     selector: str = ""
@@ -77,15 +80,15 @@ class ImplicitDestinations:
         `arguments` apply only to a new queue. With `is_delayed`, which is for a message with the
         property `delay_ms`, the user's delay queue is created too.
         """
-        topology, (exchange, key, _) = await self._session.core.current_topology(), address
+        topology, (exchange, routing_key, _) = await self._session.core.current_topology(), address
         if exchange:
-            self._guard.check_message(topology, Envelope(exchange, key))
+            self._guard.check_message(topology, Envelope(exchange, routing_key))
             topology.require_exchange(self._vhost, exchange)
-        elif key.startswith(names.TOPIC_PREFIX):
-            await self._session.count_queue(key)
-        elif not names.node_of_reply_queue(key):
-            names.check_not_native(key)
-            self._guard.check("send to", QUEUE, key)
+        elif routing_key.startswith(names.TOPIC_PREFIX):
+            await self._session.count_queue(routing_key)
+        elif not names.node_of_reply_queue(routing_key):
+            names.check_not_native(routing_key)
+            self._guard.check("send to", QUEUE, routing_key)
             await self._create_if_missing(address, arguments)
             self.require_exists(address)
         if is_delayed and not self._has_delay_queue:
@@ -93,16 +96,16 @@ class ImplicitDestinations:
 
     def require_exists(self, address: Address) -> None:
         """Raise UNKNOWN_QUEUE if an address names a missing queue, unless that is a reply queue."""
-        exchange, key, _ = address
+        exchange, routing_key, _ = address
         if not (
             exchange
-            or self._find_queue(key)
+            or self._find_queue(routing_key)
             or address.is_reply_queue
-            or key.startswith(names.TOPIC_PREFIX)
+            or routing_key.startswith(names.TOPIC_PREFIX)
         ):
-            names.check_not_native(key)
-            self._guard.check("send to", QUEUE, key)
-            self._mirror.topology.require_queue(self._vhost, key)
+            names.check_not_native(routing_key)
+            self._guard.check("send to", QUEUE, routing_key)
+            self._mirror.topology.require_queue(self._vhost, routing_key)
 
     async def _create_if_missing(self, address: Address, arguments: Table | None) -> None:
         if not self.is_ready_to_publish(address):
@@ -210,8 +213,10 @@ class ImplicitDestinations:
         An existing subscription of the same name is deleted if its topic or selector differs.
         """
         self._mirror.topology.require_exchange(self._vhost, address.exchange)
-        filters = {SELECTOR: options.selector.strip(), NO_LOCAL: options.not_from}
-        binding_arguments: Table = {name: value for name, value in filters.items() if value}
+        filter_arguments = {SELECTOR: options.selector.strip(), NO_LOCAL: options.not_from}
+        binding_arguments: Table = {
+            name: value for name, value in filter_arguments.items() if value
+        }
         compile_binding_filter(arguments_json := serialize_arguments(binding_arguments))
         is_named = options.is_durable or options.is_shared
         if options.is_shared and not options.is_durable:

@@ -12,11 +12,15 @@ from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
 
 SESSION_UNSTORED_BYTES_MAX: Final = 2 << 20
-"""The most bytes that a connection may have published but not stored. At the limit, it is not read."""
-STALLED_MS: Final = 12_000
-"""A connection is not read once none of its messages was stored for this long, as with a full disk.
+"""The most bytes that one connection may have published that are not stored yet.
 
-The time is longer than the wait for the transient queues of a dead node.
+At the limit, the node stops reading from the connection.
+"""
+STALLED_MS: Final = 12_000
+"""How long a connection's published messages may wait without any being stored, as with a full disk.
+
+After that, the node stops reading from the connection. The time is longer than the wait for the
+transient queues of a dead node.
 """
 
 

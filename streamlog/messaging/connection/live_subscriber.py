@@ -49,23 +49,25 @@ class LiveSubscriber:
         self._relay = session.core.relay
         self._routes = session.core.relay.routes
         self._flow = flow
-        self._on_ready = ready
+        self._on_message_ready = ready
         self._on_end = end
         self.user = session.guard.user
         self.waiting_bytes = 0
-        self._last_route_edit = 0
+        self._last_subscription_change_number = 0
         self.subscriptions: dict[LiveSubscription, None] = {}
         self.not_from = ""
         """The `client_id` whose messages are left out, as with NATS's no-echo option."""
-        self._inbox: deque[tuple[LiveSubscription, DecodedMessage]] = deque()
+        self._waiting_deliveries: deque[tuple[LiveSubscription, DecodedMessage]] = deque()
         self._relay.subscribers[self] = None
 
     def subscribe(
         self, kind: str, key: str, group: str = "", tag: object = None
     ) -> LiveSubscription:
-        """Subscribe to an EXACT key, a GLOB, or WORDS with `*` and `#`. Raises StreamlogError.
+        """Add a Redis or NATS subscription for this connection, and return it. Raises StreamlogError.
 
-        Of all matching subscriptions with the same group, only one gets a message.
+        `kind` says how `key` matches routing keys: EXACT, GLOB for a Redis pattern, or WORDS for a pattern
+        with the wildcards `*` and `#`. Of all matching subscriptions with the same `group`, only one gets a
+        message.
         """
         if self not in self._relay.subscribers:
             raise leader_unavailable_error("the session is closed")
@@ -77,7 +79,7 @@ class LiveSubscriber:
             subscription := self._routes.add(self, self._vhost, kind, key, group)
         ] = None
         subscription.tag = tag
-        self._last_route_edit = self._routes.edit_count
+        self._last_subscription_change_number = self._routes.edit_count
         return subscription
 
     def unsubscribe(self, subscription: LiveSubscription, max_message_count: int = 0) -> None:
@@ -89,16 +91,20 @@ class LiveSubscriber:
         if subscription.received >= max_message_count and subscription in self.subscriptions:
             del self.subscriptions[subscription]
             self._routes.remove(subscription)
-            self._last_route_edit = self._routes.edit_count
+            self._last_subscription_change_number = self._routes.edit_count
 
     @property
     def is_announced(self) -> bool:
         """Whether every node knows which subscriptions this connection has."""
-        return self._routes.announced_edit_count >= self._last_route_edit
+        return self._routes.announced_edit_count >= self._last_subscription_change_number
 
     @property
     def can_route_every_key(self) -> bool:
-        """Whether `is_announced` is true, and `wait_until_routable` would wait for no key."""
+        """Whether the connection can publish with any routing key now, without missing new subscriptions.
+
+        That is so when `is_announced` is true, and no subscription of this node still waits to be added to
+        the messaging catalog. `wait_until_routable` then returns at once for every key.
+        """
         return self.is_announced and not self._routes.unannounced.routes
 
     async def wait_until_announced(self) -> None:
@@ -106,9 +112,11 @@ class LiveSubscriber:
 
         Also wait until the user is within its quota of calls.
         """
-        edit = self._last_route_edit
+        last_route_edit = self._last_subscription_change_number
         await self._guard.wait_for_quota(QuotaKind.CALL)
-        await self._routes.progress.wait_until(lambda: self._routes.announced_edit_count >= edit)
+        await self._routes.progress.wait_until(
+            lambda: self._routes.announced_edit_count >= last_route_edit
+        )
 
     async def wait_until_routable(self, key: str) -> None:
         """Wait until the catalog has this node's new subscriptions that match a routing key.
@@ -137,10 +145,10 @@ class LiveSubscriber:
         return sum([route.subscribers for route in routes]) > own_subscription_count
 
     def matching_subscriptions(self, key: str) -> list[LiveSubscription]:
-        """Return this connection's announced subscriptions that match a routing key."""
+        """Return this connection's subscriptions that match a routing key and are in the messaging catalog."""
         subscriptions: list[LiveSubscription] = []
-        for entry in self._core.mirror.topology.live_routes(self._vhost, key):
-            if route := self._routes.by_number.get(entry.number):
+        for catalog_route in self._core.mirror.topology.live_routes(self._vhost, key):
+            if route := self._routes.by_number.get(catalog_route.number):
                 smaller_set, larger_set = sorted((route.subscriptions, self.subscriptions), key=len)
                 subscriptions += [
                     subscription for subscription in smaller_set if subscription in larger_set
@@ -172,13 +180,13 @@ class LiveSubscriber:
     @property
     def waiting_count(self) -> int:
         """The number of messages that have not been taken."""
-        return len(self._inbox)
+        return len(self._waiting_deliveries)
 
     def take(self) -> tuple[LiveSubscription, DecodedMessage] | None:
         """Return the next message, or None if there is none that the connection may have now."""
-        if not (self._inbox and self._flow.may_receive()):
+        if not (self._waiting_deliveries and self._flow.may_receive()):
             return None
-        _, message = delivery = self._inbox.popleft()
+        _, message = delivery = self._waiting_deliveries.popleft()
         self._release_memory(message)
         self._guard.charge_quota(QuotaKind.FETCH, message.size_bytes)
         self._core.destinations.counters["delivered"] += 1
@@ -209,18 +217,18 @@ class LiveSubscriber:
         except StreamlogError as error:
             self.end(error)
             return False
-        self._inbox.append((subscription, message))
+        self._waiting_deliveries.append((subscription, message))
         self.waiting_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
         self._relay.waiting_bytes += message.add_delivery()
         self.count_received(subscription)
-        if len(self._inbox) == 1:
-            self._on_ready()
+        if len(self._waiting_deliveries) == 1:
+            self._on_message_ready()
         return True
 
     def wake(self) -> None:
         """Call `ready` if messages are waiting, because flow control may let them be taken again."""
-        if self._inbox:
-            self._on_ready()
+        if self._waiting_deliveries:
+            self._on_message_ready()
 
     def end(self, error: StreamlogError) -> None:
         """End the connection's session."""
@@ -229,13 +237,13 @@ class LiveSubscriber:
     def close(self) -> None:
         """End all subscriptions, and drop the waiting messages and the references to the adapter."""
         del self._relay.subscribers[self]
-        self._on_ready = lambda: None
+        self._on_message_ready = lambda: None
         self._on_end = lambda _: None
         for subscription in list(self.subscriptions):
             self.unsubscribe(subscription)
-        self._core.destinations.counters["skipped"] += len(self._inbox)
-        while self._inbox:
-            _, message = self._inbox.pop()
+        self._core.destinations.counters["skipped"] += len(self._waiting_deliveries)
+        while self._waiting_deliveries:
+            _, message = self._waiting_deliveries.pop()
             self._release_memory(message)
 
     def _release_memory(self, message: DecodedMessage) -> None:
@@ -249,4 +257,4 @@ def _permission_resource(kind: str, key: str) -> tuple[str, str]:
         return ROUTING_KEY, key
     if kind != GLOB:
         return BINDING_KEY, key
-    return (KEY_PREFIX, start) if (start := literal_prefix(key)) else (BINDING_KEY, "#")
+    return (KEY_PREFIX, key_prefix) if (key_prefix := literal_prefix(key)) else (BINDING_KEY, "#")

@@ -1,8 +1,10 @@
-"""Locks one message session of a queue for a Service Bus client. `hosts.sessions` is the other end.
+"""Locks one message session of a queue for a Service Bus client, at the client's node.
 
-Invariant: a lock ends here before it ends at any host. This node counts its duration from before the
-request, and a host counts from after it, so a session never has two holders, even if one of them is
-cut off.
+`streamlog.messaging.hosts.sessions` keeps the same lock at the queue's host.
+
+Invariant: a lock expires on the client's node before it expires at any host. The client's node
+counts the lock's duration from before the request, and a host counts from after it. So a session
+never has two holders, even if one of them is cut off.
 """
 
 from __future__ import annotations
@@ -46,21 +48,23 @@ class LockedSession:
         cls,
         channel: MessagingChannel,
         queue: str,
-        tag: str,
-        session: str | None,
+        consumer_tag: str,
+        session_id: str | None,
         timeout_s: float,
         on_lost: Callable[[StreamlogError], None],
         **options: Any,
     ) -> LockedSession:
-        """Lock a session. The caller then starts its `consumer`.
+        """Lock a message session of a Service Bus queue, and return the `LockedSession`.
+
+        The caller then starts the `consumer` of the result, to receive the session's messages.
 
         Args:
             channel: A channel that has no other consumer.
             queue: The name of a queue with `x-requires-session`.
-            tag: The consumer's label.
-            session: The session's id, or None for the next one that has messages and no holder.
+            consumer_tag: The consumer's label.
+            session_id: The session's id, or None for the next one that has messages and no holder.
             timeout_s: The time after which the wait ends with REQUEST_TIMED_OUT.
-            on_lost: Called when the lock has expired, and its messages have returned.
+            on_lost: Called when the lock has expired, and its messages have returned to the queue.
             options: Further arguments of `MessagingChannel.consume`.
 
         Raises:
@@ -68,18 +72,19 @@ class LockedSession:
         """
         core = channel.session.core
         core.require_version("message sessions", VERSION_WITH_STREAMS)
-        if session is not None and not 0 < len(session) <= ID_LENGTH_MAX:
+        if session_id is not None and not 0 < len(session_id) <= ID_LENGTH_MAX:
             error_message = (
-                f"a session id must have 1 to {ID_LENGTH_MAX} characters, not {len(session):,}"
+                f"a session id must have 1 to {ID_LENGTH_MAX} characters, not {len(session_id):,}"
             )
             raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-        token = core.random.getrandbits(63) + 1
+        session_token = core.random.getrandbits(63) + 1
         locked_session = cls(
-            channel, await channel.consume(queue, tag, session_token=token, **options)
+            channel,
+            await channel.consume(queue, consumer_tag, session_token=session_token, **options),
         )
         try:
             (locked_session.id,) = (
-                await locked_session._call_host(timeout_s, accept=session or "")
+                await locked_session._call_host(timeout_s, accept=session_id or "")
             ).sessions
             if locked_session._remaining_ms < RENEW_BELOW_FRACTION * locked_session._duration_ms:
                 await locked_session.renew()
@@ -101,9 +106,9 @@ class LockedSession:
 
     async def renew(self) -> None:
         """Give the lock its full duration again. A lost lock raises SESSION_TAKEN_OVER."""
-        end_ms = self._clock.monotonic_ms() + self._duration_ms
+        new_lock_end_ms = self._clock.monotonic_ms() + self._duration_ms
         await self._call_host(renew=True)
-        self._lock_end_ms = max(self._lock_end_ms, end_ms)
+        self._lock_end_ms = max(self._lock_end_ms, new_lock_end_ms)
         self._restart_expiry_timer()
 
     async def get_state(self) -> bytes:
@@ -114,7 +119,7 @@ class LockedSession:
         return state
 
     async def set_state(self, state: bytes) -> None:
-        """Replace the session's state, and wait for the commit."""
+        """Replace the bytes that the client keeps as the message session's state, and wait for the commit."""
         await self._channel.session.guard.wait_for_quota(QuotaKind.PRODUCE)
         self._channel.session.guard.charge_quota(QuotaKind.PRODUCE, len(state))
         await self._call_host(set_state=state)
@@ -159,7 +164,10 @@ class LockedSession:
 
 
 async def list_sessions(session: VirtualHostOperations, queue: str, skip_count: int) -> list[str]:
-    """Return a page of the sorted ids of the sessions that have messages or a state."""
+    """Return one page of the sorted ids of a queue's message sessions that have messages or a state.
+
+    The page starts after the first `skip_count` ids.
+    """
     session.core.require_version("message sessions", VERSION_WITH_STREAMS)
     link = session.core.destinations.link_to(await session.find_queue(queue, "take from"))
     return (await link.call(session=pb.SessionCall(list_from=skip_count))).sessions[:]

@@ -52,38 +52,44 @@ class MessageLocks:
     def __init__(self, core: MessagingCore, guard: AccessGuard) -> None:
         self._core = core
         self._guard = guard
-        self._by_token: dict[bytes, _LockedDelivery] = {}
+        self._locked_deliveries_by_token: dict[bytes, _LockedDelivery] = {}
 
     def lock(
         self, channel: MessagingChannel, delivery_number: int, *, is_timed: bool = True
     ) -> MessageLock:
         """Lock an unsettled delivery. If the lock expires, the delivery counts as failed."""
         receipt, origin = channel.unsettled[delivery_number]
-        token = self._core.random.getrandbits(128).to_bytes(16)
-        locked_delivery = self._by_token[token] = _LockedDelivery(
+        lock_token = self._core.random.getrandbits(128).to_bytes(16)
+        locked_delivery = self._locked_deliveries_by_token[lock_token] = _LockedDelivery(
             channel, delivery_number, origin.link, receipt
         )
-        channel.settle_callbacks[delivery_number] = partial(self._unlock, token)
-        return MessageLock(token, self._extend_lock(locked_delivery, is_timed=is_timed))
+        channel.settle_callbacks[delivery_number] = partial(self._unlock, lock_token)
+        return MessageLock(lock_token, self._extend_lock(locked_delivery, is_timed=is_timed))
 
-    async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
+    async def renew(self, lock_tokens: Sequence[bytes]) -> list[int] | None:
         """Renew locks and return their new expiry times, or None if one is lost.
 
         Raises StreamlogError.
         """
         await self._guard.wait_for_quota(QuotaKind.CALL, 1)
         tokens_by_link: dict[QueueLink, dict[bytes, bytes]] = {}
-        for token in tokens:
-            if (locked_delivery := self._by_token.get(token)) is None:
+        for token in lock_tokens:
+            if (locked_delivery := self._locked_deliveries_by_token.get(token)) is None:
                 return None
             self._guard.check("take from", QUEUE, locked_delivery.link.queue.name)
             tokens_by_link.setdefault(locked_delivery.link, {})[locked_delivery.receipt] = token
-        self._extend_all(tokens)  # The host may be slow to answer during a failover.
+        self._extend_locks(lock_tokens)  # The host may be slow to answer during a failover.
         for link, tokens_by_receipt in tokens_by_link.items():
             for receipt in (await link.call(verify={"receipts": list(tokens_by_receipt)})).ended:
-                if locked_delivery := self._by_token.get(tokens_by_receipt[receipt]):
+                if locked_delivery := self._locked_deliveries_by_token.get(
+                    tokens_by_receipt[receipt]
+                ):
                     locked_delivery.channel.settle([locked_delivery.number], "requeued")
-        return self._extend_all(tokens) if all(map(self._by_token.get, tokens)) else None
+        return (
+            self._extend_locks(lock_tokens)
+            if all(map(self._locked_deliveries_by_token.get, lock_tokens))
+            else None
+        )
 
     def settle(
         self, token: bytes, outcome: SettleOutcome, headers: Table | None = None
@@ -98,7 +104,7 @@ class MessageLocks:
         Raises:
             StreamlogError: The settlement is not allowed. The message stays locked.
         """
-        if (locked_delivery := self._by_token.get(token)) is None:
+        if (locked_delivery := self._locked_deliveries_by_token.get(token)) is None:
             lock_lost_result = asyncio.get_running_loop().create_future()
             lock_lost_result.set_result(False)
             return lock_lost_result
@@ -118,16 +124,17 @@ class MessageLocks:
         return confirmation
 
     def _require_dead_letter_queue(self, link: QueueLink) -> None:
-        vhost, name = link.queue.key
-        is_declared = (vhost, dead_letter_queue_name(name)) in self._core.mirror.topology.queues
-        if not (is_declared and has_own_dead_letter_queue(name, link.options)):
-            error_message = (
-                f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"
-            )
+        vhost, queue_name = link.queue.key
+        is_declared = (
+            vhost,
+            dead_letter_queue_name(queue_name),
+        ) in self._core.mirror.topology.queues
+        if not (is_declared and has_own_dead_letter_queue(queue_name, link.options)):
+            error_message = f"the message cannot be dead-lettered, because {queue_name!r} has no dead-letter queue"
             raise StreamlogError(Reason.INVALID_REQUEST, f"{error_message} of its own")
 
-    def _extend_all(self, tokens: Sequence[bytes]) -> list[int]:
-        locks = [self._by_token[token] for token in tokens]
+    def _extend_locks(self, tokens: Sequence[bytes]) -> list[int]:
+        locks = [self._locked_deliveries_by_token[token] for token in tokens]
         return [self._extend_lock(lock, is_timed=lock.timer is not None) for lock in locks]
 
     def _extend_lock(self, locked_delivery: _LockedDelivery, *, is_timed: bool) -> int:
@@ -142,17 +149,20 @@ class MessageLocks:
         return self._core.clock.wall_ms() + duration_ms
 
     def _unlock(self, token: bytes) -> None:
-        if timer := self._by_token.pop(token).timer:
+        if timer := self._locked_deliveries_by_token.pop(token).timer:
             timer.cancel()
 
 
 def _encode_rejection_headers(headers: Table) -> bytes:
-    for name in headers:
-        check_name("property", name)
-    if len(data := Envelope(headers=headers).serialize_record(b"")) > REJECTION_HEADERS_BYTES_MAX:
+    for header_name in headers:
+        check_name("property", header_name)
+    if (
+        len(encoded_headers := Envelope(headers=headers).serialize_record(b""))
+        > REJECTION_HEADERS_BYTES_MAX
+    ):
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"the dead letter's reason, description and properties have {len(data):,} bytes, and"
+            f"the dead letter's reason, description and properties have {len(encoded_headers):,} bytes, and"
             f" the limit is {REJECTION_HEADERS_BYTES_MAX:,}",
         )
-    return data
+    return encoded_headers

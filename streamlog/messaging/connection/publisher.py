@@ -28,7 +28,10 @@ from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, CatalogBindin
 from streamlog.model.messaging.envelope import ALREADY_EXPIRED, Envelope
 
 ROUTED_COPIES_PER_YIELD: Final = 100
-"""About this many copies of a batch's messages are routed in one turn of the event loop."""
+"""How many copies of an atomic batch's messages are routed before yielding to the event loop.
+
+A message has one copy for each destination. The limit is approximate.
+"""
 CACHED_ENVELOPE_BYTES_MAX: Final = 1 << 10
 """The largest envelope that stays cached beyond one turn of the event loop, as no budget counts it."""
 
@@ -42,7 +45,11 @@ class _PublishBatch:
     records: list[bytes] = field(default_factory=list)
     size_bytes: int = 0
     unanswered: int = 1
-    """The number of destinations that have not answered, plus one until all were asked."""
+    """How many destinations have not yet confirmed or refused the batch.
+
+    The count is one higher until the batch has been sent to all of them, so that it cannot reach zero
+    too early.
+    """
     refusals: dict[int, StreamlogError] = field(default_factory=dict)
 
 
@@ -108,8 +115,8 @@ class ChannelPublisher:
                 self.published_count + 1, self._last_destinations
             )
             self._unstored_batch_count += 1
-        batch.records.append(data := self._prepared_envelope.serialize_record(body))
-        batch.size_bytes += len(data)
+        batch.records.append(record := self._prepared_envelope.serialize_record(body))
+        batch.size_bytes += len(record)
         self._last_body_bytes = len(body)
         self.published_count += 1
         return bool(self._last_destinations)
@@ -163,7 +170,7 @@ class ChannelPublisher:
         batches_by_destination = dict[CatalogBinding, AtomicBatch]()
         size_bytes = 0
         unroutable_count = 0
-        for count, (message, body) in enumerate(messages, 1):
+        for routed_count, (message, body) in enumerate(messages, 1):
             routes = self.authorize_and_route(message)
             record = self.prepare_envelope(message).serialize_record(body)
             size_bytes += len(record)
@@ -174,7 +181,9 @@ class ChannelPublisher:
                 batches_by_destination.setdefault(route.destination_only(), AtomicBatch()).append(
                     record
                 )
-            if not count % max(1, ROUTED_COPIES_PER_YIELD // (1 + len(batches_by_destination))):
+            if not routed_count % max(
+                1, ROUTED_COPIES_PER_YIELD // (1 + len(batches_by_destination))
+            ):
                 await asyncio.sleep(0)
         self.send_now()
         destinations = self._core.destinations
@@ -205,21 +214,21 @@ class ChannelPublisher:
         self.authorize_and_route(message)
         self.prepare_envelope(message)
 
-    def authorize_and_route(self, message: Envelope) -> list[CatalogBinding]:
+    def authorize_and_route(self, envelope: Envelope) -> list[CatalogBinding]:
         """Return a message's destinations. Raises StreamlogError unless the client may publish it."""
         topology = self._core.mirror.topology
         vhost = self._session.vhost
         guard = self._session.guard
-        if message.exchange:
-            guard.check_message(topology, message)
-            if topology.require_exchange(vhost, message.exchange).internal:
+        if envelope.exchange:
+            guard.check_message(topology, envelope)
+            if topology.require_exchange(vhost, envelope.exchange).internal:
                 error_message = (
-                    f"cannot publish to internal exchange {message.exchange!r} in vhost {vhost!r}"
+                    f"cannot publish to internal exchange {envelope.exchange!r} in vhost {vhost!r}"
                 )
                 raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
         else:
-            names.check_not_native(message.routing_key)
-        destinations = route_message(topology, vhost, message, message.exchange)
+            names.check_not_native(envelope.routing_key)
+        destinations = route_message(topology, vhost, envelope, envelope.exchange)
         for destination in destinations:
             # An address for direct replies is a secret, and whoever knows it may use it.
             if (
@@ -228,34 +237,42 @@ class ChannelPublisher:
                 and not names.node_of_reply_queue(destination.destination)
             ):
                 guard.check("send to", destination.kind, destination.destination)
-        if message.properties.get("delay_ms") and (destinations or message.exchange):
+        if envelope.properties.get("delay_ms") and (destinations or envelope.exchange):
             return [CatalogBinding(vhost, "", DELAY, names.delay_queue_name(guard.user))]
         return destinations
 
-    def prepare_envelope(self, message: Envelope) -> Envelope:
+    def prepare_envelope(self, envelope: Envelope) -> Envelope:
         """Validate an envelope, and return the form in which consumers get it."""
-        properties = message.properties
-        headers = message.headers or {}
+        properties = envelope.properties
+        headers = envelope.headers or {}
         if (ttl := properties.get("expiration", ALREADY_EXPIRED)) != ALREADY_EXPIRED:
             check_expiration(ttl)
-        for name in ("CC", "BCC") if headers else ():
-            if not isinstance(keys := headers.get(name, []), list) or len(keys) > CC_KEYS_MAX:
+        for header_name in ("CC", "BCC") if headers else ():
+            if (
+                not isinstance(routing_keys := headers.get(header_name, []), list)
+                or len(routing_keys) > CC_KEYS_MAX
+            ):
                 error_message = (
-                    f"invalid message: {name} must be an array of at most {CC_KEYS_MAX} keys"
+                    f"invalid message: {header_name} must be an array of at most {CC_KEYS_MAX} keys"
                 )
                 raise StreamlogError(Reason.INVALID_REQUEST, error_message)
         if "BCC" in headers:
-            message = replace(
-                message, headers={name: value for name, value in headers.items() if name != "BCC"}
+            envelope = replace(
+                envelope,
+                headers={
+                    header_name: value
+                    for header_name, value in headers.items()
+                    if header_name != "BCC"
+                },
             )
         if properties.get("reply_to") != names.DIRECT_REPLY_TO:
-            return message
+            return envelope
         if not self.reply_queue:
             error_message = (
                 f"fast reply consumer does not exist: first consume from {names.DIRECT_REPLY_TO}"
             )
             raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-        return replace(message, properties={**properties, "reply_to": self.reply_queue})
+        return replace(envelope, properties={**properties, "reply_to": self.reply_queue})
 
     def send_now(self) -> None:
         """Send the buffered messages now, instead of at the end of the event loop's turn."""

@@ -1,8 +1,9 @@
-"""Schedules messages under numbers by which they can be cancelled.
+"""Schedules Service Bus messages for later delivery, and gives each a number for cancelling it.
 
-They wait in the same schedule as their user's delayed messages (`streamlog.messaging.hosts.delays`). A
-message's id in that schedule consists of its number and its address. So no node has to remember a
-number, and a permission for one address cannot cancel the messages for another.
+The messages wait in the same schedule as their user's delayed messages
+(`streamlog.messaging.hosts.delays`). A message's id in that schedule consists of its number and its
+address. So no node has to remember a number, and a permission for one address cannot cancel the
+messages for another.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ class MessageScheduler:
 
         If one message is refused, the others are cancelled unless they are already due.
         """
-        _check_count(len(messages))
+        _check_scheduled_message_count(len(messages))
         addresses = [Address(envelope.exchange, envelope.routing_key) for envelope, _ in messages]
         for address in dict.fromkeys(addresses):
             await self._implicit_destinations.prepare(address, is_delayed=True)
@@ -85,28 +86,31 @@ class MessageScheduler:
                 raise refusals[min(refusals)]
         return schedule_numbers
 
-    def _scheduled_record(self, id_: str, message: Envelope, body: bytes) -> bytes:
+    def _scheduled_record(self, schedule_id: str, message: Envelope, body: bytes) -> bytes:
         self._publisher.authorize_and_route(message)
-        delay = {"delay_ms": max(1, message.properties.get("delay_ms", 0))}
+        delay_property = {"delay_ms": max(1, message.properties.get("delay_ms", 0))}
         message = self._publisher.prepare_envelope(
-            replace(message, properties=message.properties | delay)
+            replace(message, properties=message.properties | delay_property)
         )
-        return message.serialize_record(body) + Record(record_id=id_.encode()).SerializeToString()
+        return (
+            message.serialize_record(body)
+            + Record(record_id=schedule_id.encode()).SerializeToString()
+        )
 
-    async def cancel(self, address: Address, numbers: Sequence[int]) -> list[bool]:
+    async def cancel(self, address: Address, schedule_numbers: Sequence[int]) -> list[bool]:
         """Cancel scheduled messages by their numbers, whichever user has scheduled them.
 
         Return for each number whether its message is cancelled. The caller needs the permission to send
         to the address. A repeated call gives the same result for five minutes.
         """
-        _check_count(len(numbers))
+        _check_scheduled_message_count(len(schedule_numbers))
         await self._implicit_destinations.prepare(address._replace(creates_queue=False))
         delay_queues = [
             name
             for vhost, name in self._core.mirror.topology.queues
             if name.startswith(names.DELAY_PREFIX) and vhost == self._vhost
         ]
-        schedule_ids = [_schedule_id(address, number) for number in numbers]
+        schedule_ids = [_schedule_id(address, number) for number in schedule_numbers]
         cancelled_ids = set[str]()
         for queue in sorted(delay_queues, key=lambda name: name != self._delay_queue):
             if remaining_ids := [
@@ -138,14 +142,12 @@ class MessageScheduler:
         return cancelled_ids
 
 
-def _schedule_id(address: Address, number: int) -> str:
+def _schedule_id(address: Address, schedule_number: int) -> str:
     address_text = ascii((address.exchange, address.key))
-    return f"{number:d}.{sha256(address_text.encode()).hexdigest()[:32]}"
+    return f"{schedule_number:d}.{sha256(address_text.encode()).hexdigest()[:32]}"
 
 
-def _check_count(count: int) -> None:
-    if count > SCHEDULED_MAX:
-        error_message = (
-            f"the request names {count:,} scheduled messages, and the limit is {SCHEDULED_MAX:,}"
-        )
+def _check_scheduled_message_count(message_count: int) -> None:
+    if message_count > SCHEDULED_MAX:
+        error_message = f"the request names {message_count:,} scheduled messages, and the limit is {SCHEDULED_MAX:,}"
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)

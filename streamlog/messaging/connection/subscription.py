@@ -1,4 +1,7 @@
-"""Keeps one consumer at its client's node, and works out how much the queue's host may send it."""
+"""Represents a queue's consumer at the node that its client is connected to.
+
+The consumer calculates its credit: how many messages and bytes the queue's host may send it.
+"""
 
 from __future__ import annotations
 
@@ -16,12 +19,15 @@ from streamlog.queues.receipts import message_key_of
 from streamlog.v1.record_pb2 import Record
 
 UNSETTLED_MAX: Final = 25_000
-"""The most unsettled messages of a channel. It also replaces a prefetch of 0, or a higher one."""
+"""The most delivered but unacknowledged messages that one channel may have.
+
+This limit also applies if the client sets a prefetch of 0, or a prefetch above the limit.
+"""
 WINDOW_MESSAGES: Final = 1_000
 WINDOW_BYTES: Final = 1 << 20
-"""The most that a host sends ahead of a consumer's connection, plus one batch.
+"""The most bytes that a queue's host may have in flight to one consumer.
 
-WINDOW_MESSAGES limits the number of those messages.
+The host may exceed this by one batch. WINDOW_MESSAGES limits the number of messages in flight.
 """
 UNLIMITED: Final = 1 << 62
 
@@ -29,7 +35,7 @@ UNLIMITED: Final = 1 << 62
 class ChannelListener(Protocol):
     """The callbacks of a channel's protocol adapter. They must not block or raise."""
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         """Handle the outcome of published messages: all destinations stored them, or one refused them."""
 
     def deliver(
@@ -93,14 +99,19 @@ class ChannelConsumer:
         self.tag = tag
         self.registration = registration
         self.auto_ack = auto_ack
-        self.prefetch = self.unsettled_count = self._received = self._received_bytes = 0
+        self.prefetch = self.unsettled_count = self._received_message_count = (
+            self._received_bytes
+        ) = 0
         self.timeout_ms = link.options.consumer_timeout_ms
         self.is_running = False
         self._is_paused = self.is_awaiting_requeue = False
         self.remaining_credit = UNLIMITED
         """How many more messages the client has asked for, in a protocol with credit such as AMQP 1.0."""
         self._window_fraction_used = 0.0
-        """The fraction of the window that was used since credit was last sent to the host."""
+        """How much of the flow-control window the consumer has used since it last sent credit to the host.
+
+        It is a fraction of WINDOW_MESSAGES or WINDOW_BYTES. At one half, the consumer sends new credit.
+        """
         self.positions: Sequence[QueuePosition] = ()
         """During `ChannelListener.deliver`, the position of each record, if the consumer asked for them."""
         self.waiting_deliveries: list[pb.Delivery] = []
@@ -159,7 +170,7 @@ class ChannelConsumer:
 
     def current_credit(self, *, is_new_link: bool = False) -> pb.Credit:
         if is_new_link:
-            self._received = self._received_bytes = 0
+            self._received_message_count = self._received_bytes = 0
         message_allowance = min(WINDOW_MESSAGES, self.remaining_credit)
         channel = self._channel
         self._window_fraction_used = 0
@@ -169,17 +180,17 @@ class ChannelConsumer:
                 channel.remaining_prefetch,
                 (self.prefetch or UNSETTLED_MAX) - self.unsettled_count,
             )
-        is_held_up = self.waiting_deliveries or self._is_paused or self.is_awaiting_requeue
-        if is_held_up or not (self.is_running and channel.flow.may_receive()):
+        is_blocked = self.waiting_deliveries or self._is_paused or self.is_awaiting_requeue
+        if is_blocked or not (self.is_running and channel.flow.may_receive()):
             message_allowance = 0
         return pb.Credit(
             consumer=self.registration.id,
-            messages=self._received + max(0, message_allowance),
+            messages=self._received_message_count + max(0, message_allowance),
             size_bytes=self._received_bytes + WINDOW_BYTES,
         )
 
     def on_delivery(self, delivery: pb.Delivery) -> None:
-        self._received += len(delivery.receipts)
+        self._received_message_count += len(delivery.receipts)
         self._received_bytes += delivery.size_bytes
         self.registration.was_active = True
         if delivery.buckets:

@@ -1,8 +1,8 @@
-"""Collects the messages and the acknowledgements of one commit, and stores all of them or none.
+"""Collects the messages and acknowledgements of a client's transaction, and stores all or none.
 
-Stored queues and topics take part in a transaction of the log, and so do the hubs on behalf of all
-other destinations. Before cluster version 18, the hub takes all messages, and the caller's
-acknowledgements follow them.
+Topics, and queues that are stored in topics, take part directly in a transaction of the log. The
+hubs take part on behalf of all other destinations. Before cluster version 18, the hub takes all
+messages, and the caller applies its acknowledgements afterwards.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ HUB_BYTES_MAX: Final = 32 << 20
 Each message counts once for each of its destinations, plus ROW_OVERHEAD_BYTES.
 """
 PART_OVERHEAD_BYTES: Final = 16 << 10
-"""The memory that is charged for each part of a commit, in addition to its messages."""
+"""The memory that a transaction is charged for each of its destinations, besides the messages."""
 
 PartT = TypeVar("PartT", bound=CommitPart)
 
@@ -66,10 +66,16 @@ class CommitBundle:
         self._size_bytes = PART_OVERHEAD_BYTES
         self._message_count = 0
 
-    def get_or_add_part(self, create: Callable[[], PartT], *key: object) -> PartT:
-        """Return the transaction's share for the destination `key`, and call `create` if it has none."""
+    def get_or_add_part(self, create_part: Callable[[], PartT], *key: object) -> PartT:
+        """Return the `CommitPart` that collects what the transaction has for the destination `key`.
+
+        If the destination has none yet, `create_part` is called to make it.
+        """
         if key not in self._parts:
-            self._parts[key], self._size_bytes = create(), self._size_bytes + PART_OVERHEAD_BYTES
+            self._parts[key], self._size_bytes = (
+                create_part(),
+                self._size_bytes + PART_OVERHEAD_BYTES,
+            )
         return cast(PartT, self._parts[key])
 
     def queue_part(self, queue: CatalogQueue) -> QueuePart:
@@ -86,11 +92,11 @@ class CommitBundle:
             partial(AcknowledgementPart, self._core, native_queue), None, native_queue
         )
 
-    def charge(self, size_bytes: int, copies: int = 1) -> None:
+    def charge(self, size_bytes: int, destination_count: int = 1) -> None:
         """Count a message against the user's quota and the node's memory."""
         self._session.guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
         self._message_count += 1
-        self._size_bytes += size_bytes + copies * MESSAGE_OVERHEAD_BYTES
+        self._size_bytes += size_bytes + destination_count * MESSAGE_OVERHEAD_BYTES
 
     def add_message(self, publisher: ChannelPublisher, envelope: Envelope, body: bytes) -> bool:
         """Route a message and add it to the transaction. Return whether it has a destination.
@@ -116,19 +122,21 @@ class CommitBundle:
             return self.queue_part(queue).records
         return self._messages_for_hubs.setdefault(destination, [])
 
-    def add_acknowledgements(self, channel: MessagingChannel, numbers: Iterable[int]) -> bool:
+    def add_acknowledgements(
+        self, channel: MessagingChannel, delivery_numbers: Iterable[int]
+    ) -> bool:
         """Add the acknowledgements of deliveries, and return whether all are atomic with the commit.
 
         The caller still settles the deliveries on the channel after the commit. A transient queue has
         no log, so its acknowledgements take effect only then.
         """
-        is_covered = True
-        for link, receipts in channel.receipts_of(numbers).items():
+        are_all_atomic = True
+        for link, receipts in channel.receipts_of(delivery_numbers).items():
             if self.supports_atomic_acks and not link.queue.node:
                 self.acknowledgement_part(link.queue.native_name).request.receipts.extend(receipts)
             else:
-                is_covered = False
-        return is_covered
+                are_all_atomic = False
+        return are_all_atomic
 
     async def commit(self, *, may_split: bool = False) -> None:
         """Commit the transaction's messages and acknowledgements, and wait until they take effect.
@@ -192,15 +200,20 @@ class CommitBundle:
             )
             raise StreamlogError(Reason.BATCH_TOO_LARGE, f"{error_message}; commit fewer at a time")
         for hub in sorted({*map(hub_of_destination, records_by_destination)}):
-            commit = _hub_commit_message(
+            hub_commit = _hub_commit_message(
                 {
                     destination: records
                     for destination, records in records_by_destination.items()
                     if hub_of_destination(destination) == hub
                 }
             )
-            part_arguments = self._core.hub_clients[hub], self._session.vhost, self._user, commit
-            self.get_or_add_part(partial(HubPart, *part_arguments), hub)
+            hub_part_arguments = (
+                self._core.hub_clients[hub],
+                self._session.vhost,
+                self._user,
+                hub_commit,
+            )
+            self.get_or_add_part(partial(HubPart, *hub_part_arguments), hub)
         return []
 
     def _is_one_batch(self) -> bool:
@@ -224,12 +237,12 @@ class CommitBundle:
 
     async def _commit_parts(self, parts: list[CommitPart]) -> None:
         async def write(writer: Writer) -> bool:
-            has_earlier_part_joined = await _store_parts(
+            was_refusable_part_stored = await _store_parts(
                 [part for part in parts if part.may_refuse], writer
             )
             return (
                 await _store_parts([part for part in parts if not part.may_refuse], writer)
-                or has_earlier_part_joined
+                or was_refusable_part_stored
             )
 
         if len(parts) == 1 and parts[0].is_atomic_without_transaction:
@@ -246,20 +259,20 @@ async def _store_parts(parts: Sequence[CommitPart], writer: Writer) -> bool:
     The writes run concurrently. After a failure no further write starts, and the first error is raised.
     """
     remaining_parts = iter(parts)
-    joined_flags = list[bool]()
+    was_part_stored_flags = list[bool]()
     failures = list[StreamlogError]()
 
     async def work() -> None:
         try:
             while not failures and (part := next(remaining_parts, None)):
-                joined_flags.append(await part.store_in_transaction(writer))
+                was_part_stored_flags.append(await part.store_in_transaction(writer))
         except StreamlogError as error:
             failures.append(error)
 
     await asyncio.gather(*[work() for _ in parts[:CONCURRENT_PARTITIONS_MAX]])
     if failures:
         raise failures[0]
-    return any(joined_flags)
+    return any(was_part_stored_flags)
 
 
 def _hub_commit_message(records_by_destination: dict[CatalogBinding, list[bytes]]) -> pb.Commit:
@@ -273,9 +286,11 @@ def _hub_commit_message(records_by_destination: dict[CatalogBinding, list[bytes]
         commit.destinations.append(destination.destination_label)
         last_message_index = -1
         for record in records:
-            if (index := indexes_by_record_id.get(id(record), -1)) <= last_message_index:
+            if (message_index := indexes_by_record_id.get(id(record), -1)) <= last_message_index:
                 # Each destination's messages must stay in order.
-                index = indexes_by_record_id[id(record)] = len(commit.messages)
+                message_index = indexes_by_record_id[id(record)] = len(commit.messages)
                 commit.messages.add(record=record)
-            commit.messages[last_message_index := index].destinations.append(destination_index)
+            commit.messages[last_message_index := message_index].destinations.append(
+                destination_index
+            )
     return commit

@@ -1,7 +1,8 @@
-"""Stores one destination's share of a commit, which is a *part*.
+"""Defines the parts of a client's transaction, and how each kind of part is stored.
 
-A part that is alone, and small enough for one step, is stored without a transaction. All methods wait
-through failovers, and raise StreamlogError.
+A part is the messages or acknowledgements that the transaction has for one destination, such as a
+queue or a topic. If there is only one part, and a single write can store it atomically, no
+transaction of the log is used. All methods wait through failovers, and raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -34,9 +35,9 @@ class CommitPart(ABC):
     """The messages or acknowledgements that a client's transaction has for one destination."""
 
     may_refuse = False
-    """Whether refusals are to be expected from the destination.
+    """Whether the destination may well refuse messages, as a queue with a length limit can.
 
-    Such parts are stored first, so that a refusal leaves no trace at the other destinations.
+    Such destinations are written first, so that a refusal leaves no trace at the other destinations.
     """
 
     @property
@@ -102,9 +103,9 @@ class QueuePart(CommitPart):
 
     async def store_in_transaction(self, writer: Writer) -> bool:
         try:
-            for sequence, batch in split_into_batches(self.records):
+            for first_sequence, batch in split_into_batches(self.records):
                 link = self._destinations.link_to(self._queue)
-                self.queue_length = await link.store_in_transaction(writer, sequence, batch)
+                self.queue_length = await link.store_in_transaction(writer, first_sequence, batch)
         except StreamlogError as error:
             if error.reason is Reason.UNKNOWN_QUEUE and not self._queue.ends_when_empty:
                 return False  # The messages have gone with their queue.
@@ -153,11 +154,11 @@ class AcknowledgementPart(CommitPart):
         self.were_pending: Sequence[bool] = ()
         self._entry_ids: set[tuple[int, int]] = set()
 
-    def add_if_new(self, entry: tuple[int, int]) -> bool:
+    def add_if_new(self, entry_id: tuple[int, int]) -> bool:
         """Record an acknowledged stream entry's id. Return False if the transaction has it already."""
-        count = len(self._entry_ids)
-        self._entry_ids.add(entry)
-        return len(self._entry_ids) > count
+        previous_count = len(self._entry_ids)
+        self._entry_ids.add(entry_id)
+        return len(self._entry_ids) > previous_count
 
     @property
     def is_atomic_without_transaction(self) -> bool:
@@ -207,8 +208,8 @@ class HubPart(CommitPart):
     async def store_in_transaction(self, writer: Writer) -> bool:
         request = pb.StageRequest(writer=writer, vhost=self._vhost, user=self._user)
         request.commit = self._commit.SerializeToString()
-        stage = partial(self._hub_client.call, "StageAtHub", request, pb.Result)
-        self._commit_number = (await retrying(stage, None)).number
+        stage_at_hub = partial(self._hub_client.call, "StageAtHub", request, pb.Result)
+        self._commit_number = (await retrying(stage_at_hub, None)).number
         return True
 
     async def after_commit(self) -> None:

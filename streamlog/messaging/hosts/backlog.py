@@ -1,9 +1,10 @@
 """Applies a queue's arguments to its messages: length limits, expiry, delivery limit, dead letters.
 
-As in RabbitMQ, limits count the ready messages only, and a message expires when it is the next one.
+As in RabbitMQ, the length limits count only the messages that are ready for delivery, and an
+expired message is removed only when it reaches the head of the queue.
 
-Invariant: a dead or forwarded message stays taken until all its destinations have stored it, so a
-failure can repeat it but cannot lose it.
+Invariant: a message that is being dead-lettered or forwarded stays unacknowledged in its queue
+until all its destinations have stored it. So a failure can duplicate it, but cannot lose it.
 """
 
 from __future__ import annotations
@@ -42,7 +43,7 @@ STEP_MESSAGES: Final = 250
 SEARCH_STEP_MESSAGES: Final = 1_000
 """The most messages that one browse call examines when it looks for a message group."""
 RETRY_MS: Final = 1_000
-OVERFLOW_MAX: Final = 1_000
+OVERFLOW_MESSAGES_MAX: Final = 1_000
 """Publishers are slowed down while this many messages wait to be dropped or dead-lettered."""
 OVERFLOW_POLL_MS: Final = 10
 RETURN: Final = "return"
@@ -50,7 +51,10 @@ RETURN: Final = "return"
 Settlement: TypeAlias = "Disposition | Literal['return']"
 
 MessageSource = Callable[[int], Awaitable[list[TakenMessage]]]
-"""A function that takes specific messages from the store, instead of the next ones in order."""
+"""A function that takes specific messages from the store, instead of the next ones in order.
+
+Its argument is the most messages that it may return.
+"""
 
 
 class QueueBacklog:
@@ -90,7 +94,7 @@ class QueueBacklog:
         """Why the messages in `to_forward` cannot be forwarded now, or ""."""
 
     def close(self) -> None:
-        """Close the store, and drop the reference to the host."""
+        """Close the message store, and drop the callback that wakes the queue's host."""
         self.store.close()
         self._wake = lambda: None
 
@@ -128,27 +132,27 @@ class QueueBacklog:
         # The wait is bounded, because the queue's own dead letters may be among these records.
         for _ in range(RETRY_MS // OVERFLOW_POLL_MS):
             excess_count = (self.store.ready_count - self._length_max) if self._drops_head else 0
-            if len(self.to_forward) + max(0, excess_count) < OVERFLOW_MAX:
+            if len(self.to_forward) + max(0, excess_count) < OVERFLOW_MESSAGES_MAX:
                 break
             await asyncio.sleep(OVERFLOW_POLL_MS / 1_000)
         async with self._length_limit_lock:
-            count = self._count_records_that_fit(records)
+            admitted_count = self._count_records_that_fit(records)
             joined_indexes = set(batch.joined)
-            if batch.transactional_id and count < len(records):
-                count = 0
-            while count in joined_indexes:
-                count -= 1
-            if count or batch.may_be_repeated:
-                count = await self.store.append(records[:count], batch)
-                self._ready_bytes += sum([len(record.value) for record in records[:count]])
-                self._ready_count += count
-        if count == len(records):
-            return pb.CarryResponse(messages=count)
+            if batch.transactional_id and admitted_count < len(records):
+                admitted_count = 0
+            while admitted_count in joined_indexes:
+                admitted_count -= 1
+            if admitted_count or batch.may_be_repeated:
+                admitted_count = await self.store.append(records[:admitted_count], batch)
+                self._ready_bytes += sum([len(record.value) for record in records[:admitted_count]])
+                self._ready_count += admitted_count
+        if admitted_count == len(records):
+            return pb.CarryResponse(messages=admitted_count)
         is_dead_lettered = (
             self._options.overflow == "reject-publish-dlx" and not batch.transactional_id
         )
         if is_dead_lettered:
-            self._forwarder.dead_letter_overflow(self._queue, records[count:])
+            self._forwarder.dead_letter_overflow(self._queue, records[admitted_count:])
         error_message = (
             f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
         )
@@ -156,7 +160,7 @@ class QueueBacklog:
         queue_full_error = StreamlogError(
             Reason.QUEUE_FULL, error_message, retry_after_ms=retry_after_ms
         )
-        return pb.CarryResponse(messages=count, refusal=to_proto(queue_full_error))
+        return pb.CarryResponse(messages=admitted_count, refusal=to_proto(queue_full_error))
 
     def _count_records_that_fit(self, records: Sequence[Record]) -> int:
         if self._drops_head:
@@ -168,11 +172,11 @@ class QueueBacklog:
         return int(max(0, min(fitting_count, self._length_max - self.store.ready_count)))
 
     async def take(
-        self, count: int, as_of_ms: int, source: MessageSource | None = None
+        self, count: int, expiry_cutoff_ms: int, source: MessageSource | None = None
     ) -> list[TakenMessage]:
         """Take up to `count` messages for consumers, and dead-letter or drop any that have expired.
 
-        A message that was never delivered has expired if its time ran out before `as_of_ms`. A
+        A message that was never delivered has expired if its time ran out before `expiry_cutoff_ms`. A
         redelivered message is compared with the current time.
         """
         while taken_messages := await self._take_from_store(count, source):
@@ -180,7 +184,7 @@ class QueueBacklog:
             expired_receipts = list[bytes]()
             now_ms = self._clock.wall_ms()
             for message in taken_messages:
-                evaluated_at_ms = now_ms if message.redelivered else as_of_ms
+                evaluated_at_ms = now_ms if message.redelivered else expiry_cutoff_ms
                 if self._expiry_ms(message.record, message.stored_at_ms) < evaluated_at_ms:
                     expired_receipts.append(message.receipt)
                 else:
@@ -206,29 +210,34 @@ class QueueBacklog:
             self._ready_count -= len(taken_messages)
         return taken_messages
 
-    async def browse(self, page: pb.Browse) -> pb.CarryResponse:
+    async def browse(self, browse_request: pb.Browse) -> pb.CarryResponse:
         """Return a page of messages without taking them.
 
         Expired ones appear only while a consumer has them.
         """
-        is_search = page.HasField("group_id")
+        is_group_search = browse_request.HasField("group_id")
         now_ms = self._clock.wall_ms()
-        browsed_messages, next_number = await self.store.browse(
-            page.first, SEARCH_STEP_MESSAGES if is_search else max(page.count, STEP_MESSAGES)
+        browsed_messages, next_sequence_number = await self.store.browse(
+            browse_request.first,
+            SEARCH_STEP_MESSAGES if is_group_search else max(browse_request.count, STEP_MESSAGES),
         )
         visible_messages = [
             message
             for message in browsed_messages
-            if not is_search or group_id(message.record) == page.group_id
+            if not is_group_search or group_id(message.record) == browse_request.group_id
             if message.is_taken or self._expiry_ms(message.record, message.enqueued_at_ms) >= now_ms
         ]
-        if len(visible_messages) > page.count:
-            next_number = visible_messages[page.count].sequence_number
-        return pb.CarryResponse(browsed=visible_messages[: page.count], next_number=next_number)
+        if len(visible_messages) > browse_request.count:
+            next_sequence_number = visible_messages[browse_request.count].sequence_number
+        return pb.CarryResponse(
+            browsed=visible_messages[: browse_request.count], next_number=next_sequence_number
+        )
 
     def _expiry_ms(self, record: Record, stored_at_ms: int) -> float:
-        own_ms = expiration_ms(record)
-        return stored_at_ms + (self._ttl_ms if own_ms is None else min(own_ms, self._ttl_ms))
+        message_ttl_ms = expiration_ms(record)
+        return stored_at_ms + (
+            self._ttl_ms if message_ttl_ms is None else min(message_ttl_ms, self._ttl_ms)
+        )
 
     def _with_delivery_count_header(self, taken_message: TakenMessage) -> TakenMessage:
         if self._options.type != "quorum":
@@ -241,16 +250,22 @@ class QueueBacklog:
         return taken_message._replace(record=Record.FromString(encoded_record))
 
     async def settle(self, receipts: Sequence[bytes], how: Settlement) -> None:
-        """Apply a consumer's settlement. It may be repeated after an error."""
+        """Acknowledge, reject or requeue the delivered messages with these receipts, as `how` says.
+
+        The queue's dead-lettering, delivery limit and retry delay apply. The call may be repeated after an
+        error.
+        """
         options = self._options
-        is_plain = options.delivery_limit < 0 and self._bytes_max == inf and not options.retry_type
+        is_simple_requeue = (
+            options.delivery_limit < 0 and self._bytes_max == inf and not options.retry_type
+        )
         for chunk_start in range(0, len(receipts), STEP_MESSAGES):
             if chunk_start:
                 await asyncio.sleep(0)
             chunk_receipts = receipts[chunk_start : chunk_start + STEP_MESSAGES]
             if how == DISPOSITION_REJECT:
                 self._dead_letter_or_drop(chunk_receipts, REJECTED)
-            elif how != RETURN and (how == DISPOSITION_ACK or is_plain):
+            elif how != RETURN and (how == DISPOSITION_ACK or is_simple_requeue):
                 self.store.settle(chunk_receipts, how)
             else:
                 await self._requeue(chunk_receipts, how)
@@ -289,7 +304,8 @@ class QueueBacklog:
     async def remove_excess_and_expired(self) -> float:
         """Remove the overflowing and expired messages, and return the wall-clock time of the next check.
 
-        For a forwarding queue, begin to forward the next messages instead.
+        An internal queue that only passes its messages on to an exchange (one with `forward_to`) instead
+        begins to forward its next messages.
         """
         store = self.store
         if self._queue.forward_to:
@@ -303,7 +319,7 @@ class QueueBacklog:
         while store.has_deliverable:
             now_ms = self._clock.wall_ms()
             reason = MAX_LENGTH_REACHED
-            if not (count := self._drops_head and await self._count_to_drop()):
+            if not (removal_count := self._drops_head and await self._count_to_drop()):
                 if not (head_messages := await store.peek(1)):
                     break
                 if (next_expiry_ms := self._expiry_ms(*head_messages[0])) > now_ms:
@@ -312,21 +328,21 @@ class QueueBacklog:
                     self._expiry_ms(*record_and_time) - now_ms
                     for record_and_time in await store.peek(STEP_MESSAGES)
                 ]
-                count = len(
+                removal_count = len(
                     list(takewhile(lambda remaining_ms: remaining_ms <= 0, times_to_expiry_ms))
                 )
                 reason = EXPIRED
-            if not (taken_messages := await self._take_from_store(count)):
+            if not (taken_messages := await self._take_from_store(removal_count)):
                 return now_ms + RETRY_MS  # The native queue is paused.
             dropped_receipts = list[bytes]()
             spared_receipts = list[bytes]()
             for (
                 message
             ) in taken_messages:  # A message of a higher priority may have arrived since the peek.
-                is_alive = self._expiry_ms(message.record, message.stored_at_ms) > now_ms
-                (spared_receipts if reason == EXPIRED and is_alive else dropped_receipts).append(
-                    message.receipt
-                )
+                is_unexpired = self._expiry_ms(message.record, message.stored_at_ms) > now_ms
+                (
+                    spared_receipts if reason == EXPIRED and is_unexpired else dropped_receipts
+                ).append(message.receipt)
             self._dead_letter_or_drop(dropped_receipts, reason)
             await self.settle(spared_receipts, DISPOSITION_RELEASE)
             await asyncio.sleep(0)
@@ -346,16 +362,18 @@ class QueueBacklog:
 
     async def _count_above_limits(self) -> int:
         await self._recount_ready_bytes()
-        count = int(max(0, min(self.store.ready_count - self._length_max, STEP_MESSAGES)))
+        excess_count = int(max(0, min(self.store.ready_count - self._length_max, STEP_MESSAGES)))
         if (excess_bytes := self._ready_bytes - self._bytes_max) > 0:
-            sizes = accumulate(
+            cumulative_sizes = accumulate(
                 len(record.value) for record, _ in await self.store.peek(STEP_MESSAGES)
             )
-            count = max(count, 1 + sum(size < excess_bytes for size in sizes))
-        return count
+            excess_count = max(
+                excess_count, 1 + sum(size < excess_bytes for size in cumulative_sizes)
+            )
+        return excess_count
 
     def purge(self) -> int:
-        """Drop the ready messages, and return their number."""
+        """Drop all messages that are ready for delivery, and return how many were dropped."""
         count = self.store.ready_count
         self._ready_bytes = 0
         self._ready_count = 0
@@ -363,7 +381,11 @@ class QueueBacklog:
         return count
 
     def _dead_letter_or_drop(self, receipts: Sequence[bytes], reason: str) -> None:
-        """Queue these messages for dead-lettering or forwarding, or drop them if they have no target."""
+        """Start dead-lettering or forwarding the messages with these receipts, in the background.
+
+        They are dropped instead if the queue has no dead-letter exchange, or if they have expired and the
+        queue does not dead-letter expired messages.
+        """
         if not receipts:
             return
         self._forwarder.counters[reason] += len(receipts)
@@ -386,25 +408,30 @@ class QueueBacklog:
             self._wake()
 
     async def _forward_batch(self) -> None:
-        letters: dict[bytes, tuple[Record, str]] = {}
-        count = 0
+        records_and_reasons_by_receipt: dict[bytes, tuple[Record, str]] = {}
+        handled_count = 0
         remaining_bytes = RECEIVE_BYTES_MAX
         for receipt, reason in self.to_forward[:STEP_MESSAGES]:
-            count += 1
+            handled_count += 1
             if taken_message := await self.store.get_taken(receipt):
-                letters[receipt] = (
+                records_and_reasons_by_receipt[receipt] = (
                     self.confirmed_settlements.dead_letter_record(taken_message),
                     reason,
                 )
-                if (remaining_bytes := remaining_bytes - letters[receipt][0].ByteSize()) <= 0:
+                if (
+                    remaining_bytes := remaining_bytes
+                    - records_and_reasons_by_receipt[receipt][0].ByteSize()
+                ) <= 0:
                     break
         await self._forwarder.forward(
-            self._queue, list(letters.values()), self._set_forwarding_problem
+            self._queue, list(records_and_reasons_by_receipt.values()), self._set_forwarding_problem
         )
-        self.store.settle(list(letters), DISPOSITION_ACK)
-        handled_receipts = [receipt for receipt, _ in self.to_forward[:count]]
-        self.confirmed_settlements.confirm(handled_receipts, lost=handled_receipts - letters.keys())
-        del self.to_forward[:count]
+        self.store.settle(list(records_and_reasons_by_receipt), DISPOSITION_ACK)
+        handled_receipts = [receipt for receipt, _ in self.to_forward[:handled_count]]
+        self.confirmed_settlements.confirm(
+            handled_receipts, lost=handled_receipts - records_and_reasons_by_receipt.keys()
+        )
+        del self.to_forward[:handled_count]
 
     def _set_forwarding_problem(self, error: StreamlogError) -> None:
         self.forwarding_problem = error.message

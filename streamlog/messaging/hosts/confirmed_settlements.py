@@ -1,7 +1,8 @@
-"""Answers confirmed settlements, whose clients wait to learn whether they took effect.
+"""Tells clients whether their settlement of a message, such as an acknowledgement, took effect.
 
-An ordinary acknowledgement counts even after the message has gone to another consumer. A confirmed
-settlement does not. Its protobuf message is named `Verdict`.
+Only some clients wait for that answer, and theirs are called confirmed settlements. The protobuf
+message for one is named `Verdict`. An ordinary acknowledgement counts even after the message has
+gone to another consumer, but a confirmed settlement then fails.
 
 Invariant: a settlement is confirmed only after its commit, and after its dead letter is stored.
 """
@@ -35,14 +36,14 @@ class ConfirmedSettlements:
         The call may be repeated.
         """
         lost_receipts = []
-        for verdict in update.verdicts:
-            if verdict.outcome and self._store.is_taken(verdict.receipt):
-                getattr(update, verdict.outcome).append(verdict.receipt)
-                self._awaiting_confirmation[verdict.receipt] = sender, verdict.headers
-            elif verdict.outcome:
-                sender.unsettled_receipts.pop(verdict.receipt, None)
-                lost_receipts.append(verdict.receipt)
-            verdict.outcome = ""
+        for settlement in update.verdicts:
+            if settlement.outcome and self._store.is_taken(settlement.receipt):
+                getattr(update, settlement.outcome).append(settlement.receipt)
+                self._awaiting_confirmation[settlement.receipt] = sender, settlement.headers
+            elif settlement.outcome:
+                sender.unsettled_receipts.pop(settlement.receipt, None)
+                lost_receipts.append(settlement.receipt)
+            settlement.outcome = ""
         if lost_receipts and not self._store.has_ended:
             sender.send(pb.CarryResponse(link=sender.link, lost=lost_receipts))
 
@@ -61,22 +62,25 @@ class ConfirmedSettlements:
         return Record.FromString(message.serialize_record(taken_message.record.value))
 
     def confirm(self, receipts: Iterable[bytes], lost: Container[bytes] = ()) -> None:
-        """Confirm the settlements of these messages after the next commit.
+        """Tell the waiting clients the outcome of their settlements of these messages, after the next commit.
 
-        Messages that still wait to be dead-lettered are left for a later call.
+        The receipts in `lost` are reported as having lost their locks. Messages that still wait to be
+        dead-lettered are left for a later call.
         """
-        responses: dict[LinkAttachment, pb.CarryResponse] = {}
+        responses_by_attachment: dict[LinkAttachment, pb.CarryResponse] = {}
         for receipt in receipts:
             if receipt in self._awaiting_confirmation and not self._store.is_taken(receipt):
                 if (attachment := self._awaiting_confirmation.pop(receipt)[0]) is None:
                     continue
-                response = responses.setdefault(attachment, pb.CarryResponse(link=attachment.link))
+                response = responses_by_attachment.setdefault(
+                    attachment, pb.CarryResponse(link=attachment.link)
+                )
                 (response.lost if receipt in lost else response.committed).append(receipt)
 
         def send() -> None:
             if not self._store.has_ended:
-                for attachment, response in responses.items():
+                for attachment, response in responses_by_attachment.items():
                     attachment.send(response)
 
-        if responses:
+        if responses_by_attachment:
             self._store.call_when_committed(send, at_once=True)

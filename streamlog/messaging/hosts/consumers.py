@@ -16,9 +16,9 @@ from streamlog.messaging.hosts.store import TakenMessage
 from streamlog.messaging.v1 import links_pb2 as pb
 
 ROUND_ROBIN_MESSAGES_MAX: Final = 32
-"""The most messages that are distributed one by one.
+"""The most messages that are dealt out to consumers one at a time, in round-robin order.
 
-More go in blocks, which are cheaper to acknowledge.
+With more messages, each consumer gets a block of consecutive ones, which is cheaper to acknowledge.
 """
 
 T = TypeVar("T")
@@ -35,7 +35,7 @@ class LinkAttachment:
     unsettled_receipts: dict[bytes, None] = field(default_factory=dict)
     """The receipts of the messages that the node has not settled."""
     last_update_number: int = 0
-    """The number of the link's last update whose settlements were applied."""
+    """The sequence number of the last `pb.Update` from the link's node whose settlements were applied."""
     is_confirming: bool = False
 
 
@@ -58,7 +58,7 @@ class HostedConsumer:
     size_bytes_max: int = 0
     has_positions: bool = False
     unreported_buckets: list[int] = field(default_factory=list)
-    """The buckets of message groups that were assigned to it, but not reported to its node yet."""
+    """The hash buckets of message groups that this consumer has got, but its node has not been told of."""
 
     @property
     def credit(self) -> int:
@@ -120,12 +120,12 @@ class HostedConsumers:
 
         A consumer without credit leaves the order. With `was_served`, the consumer moves to the end.
         """
-        line = self._ready_by_priority.setdefault(consumer.priority, {})
+        rotation = self._ready_by_priority.setdefault(consumer.priority, {})
         if was_served or not consumer.credit:
-            line.pop(consumer, None)
+            rotation.pop(consumer, None)
         if consumer.credit:
-            line[consumer] = None
-        elif not line:
+            rotation[consumer] = None
+        elif not rotation:
             del self._ready_by_priority[consumer.priority]
 
     def deliver(self, messages_by_consumer: dict[HostedConsumer, list[TakenMessage]]) -> None:
@@ -145,7 +145,11 @@ class HostedConsumers:
             attachment.send(response)
 
     def next_in_turn(self, count: int) -> list[HostedConsumer]:
-        """Return up to `count` consumers whose turn it is."""
+        """Return up to `count` consumers that have credit and are next in line to receive messages.
+
+        They are those of the highest priority, in round-robin order. With a single active consumer, only
+        that one can be returned.
+        """
         if self._priority_preempts_active and self.all:
             active_consumer = next(iter(self.all))
             self._highest_priority_consumer = self._highest_priority_consumer or max(
@@ -177,17 +181,17 @@ def distribute_messages(
         1 if len(messages) <= ROUND_ROBIN_MESSAGES_MAX else -(-len(messages) // len(consumers))
     )
     messages_by_consumer: dict[HostedConsumer, list[T]] = {}
-    position = 0
+    next_message_index = 0
     consumer_rotation = list(consumers)
     for consumer in consumer_rotation:
-        if position >= len(messages):
+        if next_message_index >= len(messages):
             break
         messages_of_consumer = messages_by_consumer[consumer] = messages_by_consumer.pop(
             consumer, []
         )
-        count = min(block_size, consumer.credit - len(messages_of_consumer))
-        messages_of_consumer += messages[position : position + count]
-        position += count
+        assigned_count = min(block_size, consumer.credit - len(messages_of_consumer))
+        messages_of_consumer += messages[next_message_index : next_message_index + assigned_count]
+        next_message_index += assigned_count
         if len(messages_of_consumer) < consumer.credit:
             consumer_rotation.append(consumer)
     return messages_by_consumer
@@ -201,17 +205,19 @@ def add_deliveries(
 ) -> int:
     """Add messages to a response as deliveries, mark them as unsettled, and return their size."""
     size_bytes = 0
-    for (is_redelivered, delivery_count), group in groupby(
+    for (is_redelivered, delivery_count), similar_messages in groupby(
         messages, attrgetter("redelivered", "deliveries")
     ):
-        receipts, records, times_ms, _, _, sequence_numbers = zip(*group, strict=True)
+        receipts, records, stored_times_ms, _, _, sequence_numbers = zip(
+            *similar_messages, strict=True
+        )
         attachment.unsettled_receipts |= dict.fromkeys(receipts)
         delivery = response.deliveries.add(
             consumer=consumer_id, receipts=receipts, records=records, redelivered=is_redelivered
         )
         if consumer_id in attachment.consumers and attachment.consumers[consumer_id].has_positions:
             delivery.sequence_numbers.extend(sequence_numbers)
-            delivery.enqueued_at_ms.extend(times_ms)
+            delivery.enqueued_at_ms.extend(stored_times_ms)
         delivery.failures, delivery.size_bytes = (
             max(int(is_redelivered), delivery_count - 1),
             delivery.ByteSize(),

@@ -1,8 +1,8 @@
-"""Routes a user's delayed messages when they are due, each from its own exchange.
+"""Routes a user's delayed messages once they are due, each through the exchange it was published to.
 
 All delayed messages of a user share one queue, so a message must never block it. If a destination
-cannot take a message now, or its user may not send it now, it is delayed again for that destination
-alone.
+cannot take a message now, or its user may not send it now, the message is delayed again for that
+destination alone.
 """
 
 from __future__ import annotations
@@ -33,7 +33,10 @@ RETRY_DESTINATION_HEADER: Final = "streamlog.retry_for"
 """The header that names the only destination for which a message is retried, as KIND:NAME."""
 FIRST_PAUSE_MS: Final = 1_000
 PAUSE_MS_MAX: Final = 300_000
-"""The first and the longest pause before a retry. Each pause is twice the one before."""
+"""The longest pause before a delayed message is retried for a destination that refused it.
+
+The first pause is FIRST_PAUSE_MS, and each further one is twice as long as the one before.
+"""
 
 
 class _DueMessage(NamedTuple):
@@ -51,11 +54,12 @@ class _DueMessage(NamedTuple):
         None.
         """
         message = Envelope.from_record(record)
-        waited_ms = message.properties.pop("delay_ms", 0)
+        previous_delay_ms = message.properties.pop("delay_ms", 0)
         message.properties.pop("retain", None)
         retry_destination_label = (message.headers or {}).pop(RETRY_DESTINATION_HEADER, None)
         pause_ms = min(
-            max(2 * waited_ms if retry_destination_label else 0, FIRST_PAUSE_MS), PAUSE_MS_MAX
+            max(2 * previous_delay_ms if retry_destination_label else 0, FIRST_PAUSE_MS),
+            PAUSE_MS_MAX,
         )
         return cls(message, record.value, pause_ms), retry_destination_label
 
@@ -84,7 +88,7 @@ async def send_due_messages(
     Return the serialized records that must be delayed again for a retry. `on_retry` gets the error and
     the pause in milliseconds for each such record.
     """
-    batches = dict[CatalogBinding, list[_DueMessage]]()
+    messages_by_destination = dict[CatalogBinding, list[_DueMessage]]()
     retry_records = list[bytes]()
 
     def retry(due_message: _DueMessage, destination: CatalogBinding, error: StreamlogError) -> None:
@@ -98,7 +102,9 @@ async def send_due_messages(
             if retry_destination_label in (None, destination.destination_label):
                 try:
                     _check_owner_may_send(view, topology, queue, due_message.message, destination)
-                    batches.setdefault(destination.destination_only(), []).append(due_message)
+                    messages_by_destination.setdefault(destination.destination_only(), []).append(
+                        due_message
+                    )
                 except StreamlogError as error:
                     destinations.report_refusal(destination, 1, error)
                     retry(due_message, destination, error)
@@ -113,7 +119,10 @@ async def send_due_messages(
                 retry(batch[index], destination, refusals[index])
 
     await asyncio.gather(
-        *(store(*destination_and_batch) for destination_and_batch in batches.items())
+        *(
+            store(*destination_and_batch)
+            for destination_and_batch in messages_by_destination.items()
+        )
     )
     return retry_records
 

@@ -1,7 +1,8 @@
-"""Stands for the messages of a stored queue that has never had one, and so has no topic (ADR 76).
+"""Provides a placeholder store for a stored queue that has never had a message, and so has no topic.
 
-Invariant: a message is stored only after its native queue is committed. A coordinator whose
-majority confirms that there is no native queue therefore knows that the queue is empty.
+Invariant: a message is stored only after the creation of its native queue is committed. So if a
+majority of the coordinator's Raft group confirms that there is no native queue, the queue is empty
+(ADR 76).
 """
 
 from __future__ import annotations
@@ -31,9 +32,9 @@ class EmptyStore(MessageStore):
         self._view = view
         self._wake = wake
         self._replaced_event: asyncio.Event | None = None
-        """An event that is set when this store is closed.
+        """An event that is set when this placeholder store is closed, as when a real store replaces it.
 
-        It exists once a publish waits for the next store.
+        It is None until a publisher starts to wait for the real store.
         """
         self._leader_state = coordinator.leader_state()
         self._leader_state.end_callbacks[wake] = None

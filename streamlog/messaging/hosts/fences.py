@@ -28,17 +28,22 @@ from streamlog.model.messaging.entries import CatalogQueue
 from streamlog.partitions.leader_calls import leader_unavailable_error
 
 EMPTY_LIST_KEPT_MS: Final = 60_000
-"""How long an empty, unused list is kept. Creating it again costs a topic and a native queue."""
+"""How long an empty, unused Redis list is kept before it is deleted.
+
+Creating it again costs a topic and a native queue.
+"""
 
 
-async def delete_sealed_queue(mirror: CatalogMirror, queue: CatalogQueue, fence: int) -> None:
+async def delete_queue_unless_cancelled(
+    mirror: CatalogMirror, queue: CatalogQueue, fence_token: int
+) -> None:
     """Delete a queue from the catalog, unless its deletion has been cancelled meanwhile.
 
-    `fence` is the token that the queue's entry got when the deletion began, and the entry must still
+    `fence_token` is the token that the queue's entry got when the deletion began, and the entry must still
     have it. With 0, the queue is deleted in any case.
     """
-    action = ACTION_DELETE_IF_UNUSED if fence else ACTION_DELETE
-    await mirror.execute(action, queue._replace(fence=fence))
+    action = ACTION_DELETE_IF_UNUSED if fence_token else ACTION_DELETE
+    await mirror.execute(action, queue._replace(fence=fence_token))
 
 
 class DeletionFences:
@@ -90,9 +95,9 @@ class DeletionFences:
         )
         if queue.node or not is_supported:
             return 0
-        fence = self._random.getrandbits(63) + 1
+        fence_token = self._random.getrandbits(63) + 1
         commit_event = asyncio.Event()
-        if not await self._mirror.execute(ACTION_FENCE, queue._replace(fence=fence)):
+        if not await self._mirror.execute(ACTION_FENCE, queue._replace(fence=fence_token)):
             raise leader_unavailable_error(
                 f"queue {queue.name!r} has changed since its host found it unused"
             )
@@ -101,13 +106,13 @@ class DeletionFences:
         await store.catch_up()
         if store.has_ended:
             raise leader_unavailable_error(f"queue {queue.name!r} is moving to another node")
-        return fence
+        return fence_token
 
     async def delete_if_empty(self, queue: CatalogQueue, store: MessageStore) -> None:
         """Block a Redis list against new pushes, and then delete it if it is still empty.
 
         The host must deliver nothing meanwhile.
         """
-        fence = await self.place(queue, store)
+        fence_token = await self.place(queue, store)
         if not (store.ready_count or store.has_leases):
-            await delete_sealed_queue(self._mirror, queue, fence)
+            await delete_queue_unless_cancelled(self._mirror, queue, fence_token)

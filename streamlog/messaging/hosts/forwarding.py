@@ -39,15 +39,22 @@ from streamlog.model.messaging.names import DELAY_PREFIX, TOPIC_EXCHANGE
 from streamlog.v1.record_pb2 import Record
 
 FORWARDED: Final = "forwarded"
-"""The reason that is recorded when a message leaves an internal forwarding queue."""
+"""The reason given for a message that leaves an internal queue to be routed by an exchange.
+
+Such a queue holds a topic's records or delayed messages. The other reasons are for dead letters.
+"""
 SOURCE_TOPICS_HEADER: Final = "streamlog.topics"
 """The header that lists the topics from which a message was forwarded.
 
-It is never stored in them again.
+The message is never stored in those topics again, which prevents loops.
 """
 RETRY_S: Final = 1.0
 KEY_WARNING_S: Final = 900.0
-"""How long operators are warned after a record's key was written as an MQTT topic by mistake."""
+"""How long a queue stays in `queues_with_mqtt_keys`, so that operators are warned about it.
+
+The warning is about a forwarded record whose key has slashes, like an MQTT topic, where a routing
+key needs dots.
+"""
 
 
 class MessageForwarder:
@@ -66,36 +73,46 @@ class MessageForwarder:
         self._destinations = destinations
         self.counters = destinations.counters
         self.queues_with_mqtt_keys: set[str] = set()
-        """The stored names of the forwarding queues that lately had a key written as an MQTT topic."""
-        self._retry_reasons: dict[str, tuple[float, str]] = {}
-        """For each delay queue with messages that wait for a retry: until when, and why."""
+        """The stored names of the queues that recently forwarded a record with a mistaken routing key.
+
+        Such a key has slashes, like an MQTT topic, and would match more bindings with dots instead.
+        """
+        self._retry_end_and_error_by_queue: dict[str, tuple[float, str]] = {}
+        """The retries of delayed messages, by the stored name of the queue that holds them.
+
+        Each value has the monotonic time in milliseconds until which the queue counts as retrying, and the
+        message of the last error.
+        """
 
     def why_retrying(self, stored_name: str) -> str:
         """Return the error for which a delay queue is retrying some of its messages, or "" if none."""
-        until_ms, retry_reason = self._retry_reasons.get(stored_name, (0, ""))
+        until_ms, retry_reason = self._retry_end_and_error_by_queue.get(stored_name, (0, ""))
         return retry_reason if self._clock.monotonic_ms() < until_ms else ""
 
     def _record_retry(self, stored_name: str, error: StreamlogError, pause_ms: int) -> None:
-        if stored_name not in self._retry_reasons:
-            self._retry_reasons = {
+        if stored_name not in self._retry_end_and_error_by_queue:
+            self._retry_end_and_error_by_queue = {
                 name: expiry_and_reason
-                for name, expiry_and_reason in self._retry_reasons.items()
+                for name, expiry_and_reason in self._retry_end_and_error_by_queue.items()
                 if self.why_retrying(name)
             }
         until_ms = self._clock.monotonic_ms() + pause_ms + RETRY_S * 1_000
-        previous_until_ms, _ = self._retry_reasons.get(stored_name, (0, ""))
-        self._retry_reasons[stored_name] = max(until_ms, previous_until_ms), error.message
+        previous_until_ms, _ = self._retry_end_and_error_by_queue.get(stored_name, (0, ""))
+        self._retry_end_and_error_by_queue[stored_name] = (
+            max(until_ms, previous_until_ms),
+            error.message,
+        )
 
     async def forward(
         self,
         queue: CatalogQueue,
-        letters: Sequence[tuple[Record, str]],
-        report: Callable[[StreamlogError], None],
+        records_and_reasons: Sequence[tuple[Record, str]],
+        report_problem: Callable[[StreamlogError], None],
     ) -> None:
         """Route and store records, and return once each is stored or can never be stored.
 
         Each record comes with the reason why it leaves its queue. This waits while a queue is full or
-        a topic is missing, and passes that error to `report`. Raises StreamlogError if nothing was
+        a topic is missing, and passes that error to `report_problem`. Raises StreamlogError if nothing was
         sent.
         """
         await asyncio.sleep(0)
@@ -103,7 +120,7 @@ class MessageForwarder:
             lambda: self._destinations.unstored_bytes.may_take(queue.owner)
         )
         topology = await self._mirror.wait_until_current()
-        has_delays = queue.name.startswith(DELAY_PREFIX)
+        is_delay_queue = queue.name.startswith(DELAY_PREFIX)
 
         async def store_until_done(destination: CatalogBinding, records: list[bytes]) -> None:
             while records:
@@ -112,18 +129,19 @@ class MessageForwarder:
                     index for index, error in refusals.items() if is_transient_refusal(error)
                 ]
                 if records := [records[index] for index in sorted(retry_indexes)]:
-                    report(refusals[retry_indexes[0]])
+                    report_problem(refusals[retry_indexes[0]])
                     await asyncio.sleep(RETRY_S)
                     with suppress(StreamlogError):
                         records = (
                             records
-                            if has_delays or destination in self._route_batch(queue, letters)
+                            if is_delay_queue
+                            or destination in self._route_batch(queue, records_and_reasons)
                             else []
                         )
 
-        if has_delays:
+        if is_delay_queue:
             current_queue = topology.queues.get(queue.key, queue)
-            due_records = [record for record, _ in letters]
+            due_records = [record for record, _ in records_and_reasons]
             retry_records = await send_due_messages(
                 self._view,
                 topology,
@@ -139,20 +157,20 @@ class MessageForwarder:
         if not queue.forward_to and has_own_dead_letter_queue(
             queue.name, queue_options(queue.arguments)
         ):
-            await self._store_in_dead_letter_queue(queue, letters, report)
+            await self._store_in_dead_letter_queue(queue, records_and_reasons, report_problem)
             return
         await asyncio.gather(
             *(
                 store_until_done(*destination_and_records)
-                for destination_and_records in self._route_batch(queue, letters).items()
+                for destination_and_records in self._route_batch(queue, records_and_reasons).items()
             )
         )
 
     async def _store_in_dead_letter_queue(
         self,
         queue: CatalogQueue,
-        letters: Sequence[tuple[Record, str]],
-        report: Callable[[StreamlogError], None],
+        records_and_reasons: Sequence[tuple[Record, str]],
+        report_problem: Callable[[StreamlogError], None],
     ) -> None:
         """Store dead letters in their queue's own dead-letter queue, and retry until all are stored."""
         options = queue_options(queue.arguments)
@@ -160,7 +178,7 @@ class MessageForwarder:
         records = []
         destination = CatalogBinding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
         options = options._replace(dead_letter_routing_key=None)  # The key and headers stay.
-        for record, reason in letters:
+        for record, reason in records_and_reasons:
             message, _ = make_dead_letter(
                 Envelope.from_record(record), queue.name, options, reason, now_ms
             )
@@ -173,7 +191,7 @@ class MessageForwarder:
                 destination.vhost, destination.destination
             )
             if records := [records[index] for index in sorted(refusals)]:
-                report(refusals[min(refusals)])
+                report_problem(refusals[min(refusals)])
                 await asyncio.sleep(RETRY_S)
 
     def dead_letter_overflow(self, queue: CatalogQueue, records: Sequence[Record]) -> None:
@@ -187,7 +205,7 @@ class MessageForwarder:
                     self._destinations.put(destination, batch, queue.owner, lambda _: None)
 
     def _route_batch(
-        self, queue: CatalogQueue, letters: Sequence[tuple[Record, str]]
+        self, queue: CatalogQueue, records_and_reasons: Sequence[tuple[Record, str]]
     ) -> dict[CatalogBinding, list[bytes]]:
         """Route records with the permissions of the queue's owner, and return them by destination."""
         topology = self._mirror.topology
@@ -200,17 +218,19 @@ class MessageForwarder:
             check_owner_permission(self._view, queue, "take from", QUEUE, queue.name)
         if start_exchange and (queue.source_topic or not queue.forward_to):
             check_owner_permission(self._view, queue, "send to", EXCHANGE, start_exchange)
-        batches: dict[CatalogBinding, list[bytes]] = {}
+        records_by_destination: dict[CatalogBinding, list[bytes]] = {}
         bindings_to_check: dict[CatalogBinding, None] = {}
-        for record, reason in letters:
+        for record, reason in records_and_reasons:
             message = Envelope.from_record(record)
-            queues = list[str]()
+            visited_queue_names = list[str]()
             message.properties.pop("retain", None)  # An old message must not replace a newer one.
             if reason == FORWARDED:
                 message = _forwarded_envelope(message, queue)
             else:
                 now_ms = self._clock.wall_ms()
-                message, queues = make_dead_letter(message, queue.name, options, reason, now_ms)
+                message, visited_queue_names = make_dead_letter(
+                    message, queue.name, options, reason, now_ms
+                )
             try:
                 check_forwarded_keys_allowed(self._view, topology, queue, message, start_exchange)
             except StreamlogError as error:
@@ -227,12 +247,14 @@ class MessageForwarder:
                 and "/" in message.routing_key
             ):
                 self._detect_mqtt_style_key(queue, message.routing_key)
-            visited_names_by_kind = {QUEUE: queues, TOPIC: _source_topics_of(message)}
+            visited_names_by_kind = {QUEUE: visited_queue_names, TOPIC: _source_topics_of(message)}
             encoded_record = message.serialize_record(record.value)
             for binding in route_message(topology, queue.vhost, message, start_exchange):
                 if binding.destination not in visited_names_by_kind.get(binding.kind, ()):
                     bindings_to_check[binding] = None
-                    batches.setdefault(binding.destination_only(), []).append(encoded_record)
+                    records_by_destination.setdefault(binding.destination_only(), []).append(
+                        encoded_record
+                    )
         for binding in bindings_to_check:
             if binding.kind == TOPIC:
                 check_bindable_topic(binding.destination)
@@ -241,7 +263,7 @@ class MessageForwarder:
                 check_owner_permission(
                     self._view, owned_entry, "send to", binding.kind, binding.destination
                 )
-        return batches
+        return records_by_destination
 
     def _detect_mqtt_style_key(self, queue: CatalogQueue, key: str) -> None:
         """Add the queue to `queues_with_mqtt_keys` if it forwards a key that looks like an MQTT topic.

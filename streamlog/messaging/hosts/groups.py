@@ -19,7 +19,10 @@ from streamlog.model.messaging.envelope import group_id
 BUCKETS: Final = 4_096
 PARKED_MAX: Final = 1_000
 PARKED_BYTES_MAX: Final = 4 << 20
-"""The queue stops taking messages once it has parked this many bytes, or PARKED_MAX messages."""
+"""The size limit of the messages that are set aside because their message group's consumer is busy.
+
+At this size, or at PARKED_MAX such messages, the queue takes no more messages from its store.
+"""
 
 
 class MessageGroups:

@@ -1,10 +1,10 @@
 """Answers the links of all nodes to one queue, and delivers that queue's messages.
 
-Publishes are stored as they arrive. All other requests are handled one after another, by a task that
-exists only while there is work. No consumer can therefore come or go in the middle of a delivery.
+Publishes are stored as they arrive. All other requests are handled one after another, by a task
+that exists only while there is work. So no consumer can come or go in the middle of a delivery.
 
-Invariant: every taken message is unsettled on one link, is parked, or waits to be forwarded by the
-backlog.
+Invariant: every message taken from the store is unsettled on one link, is set aside for the busy
+consumer of its message group, or waits to be dead-lettered or forwarded.
 """
 
 from __future__ import annotations
@@ -45,9 +45,15 @@ from streamlog.v1 import queue_service_pb2 as native
 DELIVERY_MESSAGES_MAX: Final = 1_000
 RETRY_MS: Final = 100
 STORING_GRACE_MS: Final = 1_000
-"""The time allowed for storing a message that a consumer waits for. It does not expire meanwhile."""
+"""How long after its expiry a new message may still go to a consumer that was already waiting.
+
+This keeps a message with a very short TTL from expiring while it is being stored.
+"""
 TIMER_MS_MAX: Final = 60_000
-"""The longest sleep until an expiry, because the wall clock may be corrected meanwhile."""
+"""The longest that a queue's host sleeps before it checks again for expired messages.
+
+Expiry times follow the wall clock, which may be corrected during the sleep.
+"""
 
 
 class HostServices(Protocol):
@@ -65,10 +71,10 @@ class HostServices(Protocol):
     def fullest_subscription(self, user: str) -> QueueHost:
         """Return the host that uses the most memory among a user's in-memory subscription queues."""
 
-    def delete_in_background(self, queue: CatalogQueue, fence: int = 0) -> None:
+    def delete_in_background(self, queue: CatalogQueue, fence_token: int = 0) -> None:
         """Delete a queue from the catalog in the background.
 
-        If `fence` is not 0, the queue is deleted only if its entry still has that fence token.
+        If `fence_token` is not 0, the queue is deleted only if its entry still has that fence token.
         """
 
     def on_host_ended(self, host: QueueHost, error: StreamlogError) -> None:
@@ -100,9 +106,9 @@ class QueueHost:
         self.has_ended = False
         self._publishes_in_flight = 0
         self._deletion_fence = 0
-        """The deletion fence that this host has put on the queue, or 0."""
+        """The token that this host has put on the queue's catalog entry to block it for deletion, or 0."""
         self._timer: asyncio.TimerHandle | None = None
-        self._timer_due_ms = self._waiting_since_ms = inf
+        self._timer_due_ms = self._consumer_waiting_since_ms = inf
         self.lifetime = QueueLifetime(queue, node.clock)
         self._is_backlog_measured = False
         self.wake()
@@ -213,8 +219,10 @@ class QueueHost:
             self._pending_requests.pop(0)
         if self._is_backlog_measured and not self.is_being_deleted:
             await self._deliver()
-            if (next_ms := await self._backlog.remove_excess_and_expired()) < inf:
-                self._wake_at(self._clock.monotonic_ms() + next_ms - self._clock.wall_ms())
+            if (next_check_wall_ms := await self._backlog.remove_excess_and_expired()) < inf:
+                self._wake_at(
+                    self._clock.monotonic_ms() + next_check_wall_ms - self._clock.wall_ms()
+                )
             await self._delete_if_unused()
             if self.queue.ends_when_empty:
                 idle_check_arguments = (
@@ -250,17 +258,17 @@ class QueueHost:
             self.wake()
             raise leader_unavailable_error(f"queue {self.queue.name!r} is moving to another node")
 
-    def _wake_at(self, time_ms: float) -> None:
+    def _wake_at(self, due_ms: float) -> None:
         def ring() -> None:
             self._timer_due_ms = inf
             self.wake()
 
-        if time_ms < self._timer_due_ms:
+        if due_ms < self._timer_due_ms:
             if self._timer is not None:
                 self._timer.cancel()
-            left_ms = min(max(1, time_ms - self._clock.monotonic_ms()), TIMER_MS_MAX)
-            self._timer_due_ms = time_ms
-            self._timer = asyncio.get_running_loop().call_later(left_ms / 1_000, ring)
+            delay_ms = min(max(1, due_ms - self._clock.monotonic_ms()), TIMER_MS_MAX)
+            self._timer_due_ms = due_ms
+            self._timer = asyncio.get_running_loop().call_later(delay_ms / 1_000, ring)
 
     # Deliveries.
 
@@ -277,11 +285,13 @@ class QueueHost:
         ):
             if groups and groups.is_full:
                 break
-            count = min(
+            take_count = min(
                 sum([consumer.credit for consumer in next_consumers]), DELIVERY_MESSAGES_MAX
             )
-            as_of_ms = int(max(min(self._waiting_since_ms, now_ms), now_ms - STORING_GRACE_MS))
-            if not (taken_messages := await self._backlog.take(count, as_of_ms)):
+            expiry_cutoff_ms = int(
+                max(min(self._consumer_waiting_since_ms, now_ms), now_ms - STORING_GRACE_MS)
+            )
+            if not (taken_messages := await self._backlog.take(take_count, expiry_cutoff_ms)):
                 # The native queue may be paused.
                 self._wake_at(self._clock.monotonic_ms() + RETRY_MS)
                 break
@@ -293,8 +303,10 @@ class QueueHost:
             )
             if store.has_deliverable:
                 await asyncio.sleep(0)
-        is_waiting = bool(self.consumers.next_in_turn(1))
-        self._waiting_since_ms = min(self._waiting_since_ms, now_ms) if is_waiting else inf
+        is_consumer_waiting = bool(self.consumers.next_in_turn(1))
+        self._consumer_waiting_since_ms = (
+            min(self._consumer_waiting_since_ms, now_ms) if is_consumer_waiting else inf
+        )
 
     async def _requeue_parked_messages(self) -> None:
         """Requeue the messages that were set aside for busy consumers of message groups.
@@ -325,10 +337,10 @@ class QueueHost:
 
     async def _attach_link(self, attachment: LinkAttachment, request: pb.CarryRequest) -> None:
         """Register a link with the consumers and unsettled messages that it had at the former host."""
-        attach = request.attach
+        attach_request = request.attach
         store = self._backlog.store
-        attachment.unsettled_receipts = dict.fromkeys(attach.held)
-        if attach.held:
+        attachment.unsettled_receipts = dict.fromkeys(attach_request.held)
+        if attach_request.held:
             self._record_recipient_node(attachment)
         # This host may not know yet that the node's earlier link has broken.
         for earlier_attachment in list(self.attached_links):
@@ -342,13 +354,13 @@ class QueueHost:
                     if receipt not in attachment.unsettled_receipts
                 }
                 await self._detach_link(earlier_attachment)
-        await store.claim_inherited(attach.held[:])
+        await store.claim_inherited(attach_request.held[:])
         refused_consumer_ids = [
             registration.id
-            for registration in attach.consumers
+            for registration in attach_request.consumers
             if not self._add_consumer(attachment, registration)
         ]
-        self.lifetime.was_consumed |= bool(attach.consumers)
+        self.lifetime.was_consumed |= bool(attach_request.consumers)
         if store.recipients:
             store.recipients.on_node_reported(attachment.member)
         self._reply(
@@ -412,8 +424,8 @@ class QueueHost:
                 [verdict.receipt for verdict in update.verdicts]
             )
         if self._sessions:
-            for token in update.released:
-                self._sessions.release(token)
+            for session_token in update.released:
+                self._sessions.release(session_token)
         attachment.last_update_number = update.number
         if not attachment.is_confirming:
             self._reply_when_committed(attachment, pb.CarryRequest(), pb.CarryResponse())
@@ -440,7 +452,7 @@ class QueueHost:
 
     async def _run_call(
         self,
-        answer: Callable[[LinkAttachment, pb.CarryRequest], Awaitable[pb.CarryResponse | None]],
+        handler: Callable[[LinkAttachment, pb.CarryRequest], Awaitable[pb.CarryResponse | None]],
         attachment: LinkAttachment,
         request: pb.CarryRequest,
     ) -> None:
@@ -449,7 +461,7 @@ class QueueHost:
             return
         try:
             self._check_still_host()
-            response = await answer(attachment, request)
+            response = await handler(attachment, request)
         except StreamlogError as error:
             response = pb.CarryResponse(error=to_proto(error))
         if response is not None:
@@ -488,8 +500,10 @@ class QueueHost:
             self._check_usable(needs_counts=False)
             await store.wait_until_replaced()
         # After a failover, the counts may be waiting for this very transaction.
-        is_urgent = request.publish.transactional_id and self._options.overflow == "drop-head"
-        self._check_usable(needs_counts=self._backlog.has_length_limit and not is_urgent)
+        can_skip_count_check = (
+            request.publish.transactional_id and self._options.overflow == "drop-head"
+        )
+        self._check_usable(needs_counts=self._backlog.has_length_limit and not can_skip_count_check)
         self._publishes_in_flight += 1
         try:
             response = await self._backlog.publish(request.publish)
@@ -620,35 +634,41 @@ class QueueHost:
             if not self.attached_links or (self.queue.node and self.lifetime.was_consumed):
                 self.end(self._queue_error(Reason.UNKNOWN_QUEUE, "has ended"))
             return
-        if (end_ms := self.lifetime.deletion_time_ms(self.queue)) <= self._clock.monotonic_ms():
+        if (
+            deletion_time_ms := self.lifetime.deletion_time_ms(self.queue)
+        ) <= self._clock.monotonic_ms():
             self._begin_deletion(await self._services.fences.place(self.queue, self._backlog.store))
         else:
-            self._wake_at(end_ms)
+            self._wake_at(deletion_time_ms)
 
-    async def _begin_deletion_if_allowed(self, seal: pb.Seal) -> None:
+    async def _begin_deletion_if_allowed(self, deletion_conditions: pb.Seal) -> None:
         """Stop serving the queue and begin its deletion, if it meets `if_unused` and `if_empty`."""
-        fence = 0
-        if seal.if_unused or seal.if_empty:
-            self._check_deletion_conditions(seal)
-            fence = await self._services.fences.place(self.queue, self._backlog.store)
-            self._check_deletion_conditions(seal)
-        self._begin_deletion(fence)
+        fence_token = 0
+        if deletion_conditions.if_unused or deletion_conditions.if_empty:
+            self._check_deletion_conditions(deletion_conditions)
+            fence_token = await self._services.fences.place(self.queue, self._backlog.store)
+            self._check_deletion_conditions(deletion_conditions)
+        self._begin_deletion(fence_token)
 
-    def _check_deletion_conditions(self, seal: pb.Seal) -> None:
-        if seal.if_unused and self.consumers.all:
+    def _check_deletion_conditions(self, deletion_conditions: pb.Seal) -> None:
+        if deletion_conditions.if_unused and self.consumers.all:
             raise self._queue_error(Reason.DECLARATION_CONFLICT, "in use")
-        if seal.if_empty and (self._backlog.store.ready_count or self._publishes_in_flight):
+        if deletion_conditions.if_empty and (
+            self._backlog.store.ready_count or self._publishes_in_flight
+        ):
             raise self._queue_error(Reason.DECLARATION_CONFLICT, "not empty")
-        if seal.if_unused and self.lifetime.is_in_reconnect_grace(self._backlog.store):
+        if deletion_conditions.if_unused and self.lifetime.is_in_reconnect_grace(
+            self._backlog.store
+        ):
             raise leader_unavailable_error(
                 f"queue {self.queue.name!r} waits for its consumers after a failure"
             )
 
-    def _begin_deletion(self, fence: int = 0) -> None:
+    def _begin_deletion(self, fence_token: int = 0) -> None:
         """Stop serving the queue, and have it deleted from the catalog."""
         self.is_being_deleted = True
-        self._deletion_fence = fence
-        self._services.delete_in_background(self.queue, fence)
+        self._deletion_fence = fence_token
+        self._services.delete_in_background(self.queue, fence_token)
 
     async def _reconcile_deletion_fence(self) -> None:
         """Resume serving the queue if the deletion that this host began has been cancelled.

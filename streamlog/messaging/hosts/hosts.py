@@ -1,7 +1,8 @@
-"""Starts and ends the hosts of one node, and connects the links of all nodes to them.
+"""Starts and stops the queue hosts of one node, and connects the links of all nodes to them.
 
-A stored queue has a host even while nobody uses it, because its messages may expire. The node that
-coordinates a deleted queue also deletes its topic and its native queue.
+A queue host is the `QueueHost` that runs one queue. A stored queue has one even while nobody uses
+it, because its messages may expire. The node that coordinates a deleted queue also deletes its
+topic and its native queue.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.catalog.topology import unknown_queue_error
 from streamlog.messaging.hosts.consumers import LinkAttachment
-from streamlog.messaging.hosts.fences import DeletionFences, delete_sealed_queue
+from streamlog.messaging.hosts.fences import DeletionFences, delete_queue_unless_cancelled
 from streamlog.messaging.hosts.forwarding import MessageForwarder
 from streamlog.messaging.hosts.host import QueueHost
 from streamlog.messaging.hosts.memory_store import NODE_BYTES_MAX, MemoryStore
@@ -38,9 +39,9 @@ from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import to_proto
 
 POLL_S: Final = 0.25
-STARTS_MAX: Final = 50
+HOST_STARTS_PER_ROUND_MAX: Final = 50
 """The most hosts of idle queues that are started in one round, for each coordinator."""
-DELETIONS_MAX: Final = 16
+CONCURRENT_STORAGE_DELETIONS_MAX: Final = 16
 
 
 class QueueHosts:
@@ -68,11 +69,14 @@ class QueueHosts:
         self.reply_queues: dict[str, CatalogQueue] = {}
         """The queues of this node's consumers of direct replies, which the catalog does not have."""
         self.memory = SharedLimit(NODE_BYTES_MAX)
-        self._stored_entries: dict[str, CatalogQueue | DeletedQueueStorage] = {}
-        self._names_to_locate: dict[str, None] = {}
-        """The names in `_stored_entries` whose coordinators have not been looked up yet."""
+        self._catalog_entries_by_stored_name: dict[str, CatalogQueue | DeletedQueueStorage] = {}
+        self._names_awaiting_coordinator_lookup: dict[str, None] = {}
+        """The stored names of the queues for which the coordinator's partition must still be looked up."""
         self._names_to_start: dict[PartitionId, dict[str, None]] = {}
-        """The names in `_stored_entries` that may need a host or a deletion, by coordinator partition."""
+        """The stored names of the queues that may need a host started, or their storage deleted.
+
+        They are grouped by the partition whose leader coordinates them.
+        """
         self._names_being_deleted: dict[str, None] = {}
         self._change_signal = ChangeSignal()
         self._tasks = TaskOwner(log_failure)
@@ -91,30 +95,30 @@ class QueueHosts:
             self.running[name] = QueueHost(queue, self)
         return self.running[name]
 
-    def host_for_link(self, attach: pb.Attach) -> QueueHost:
+    def host_for_link(self, attach_request: pb.Attach) -> QueueHost:
         """Return the host of the queue to which a link wants to attach. Raises StreamlogError."""
         mirror = self._mirror
-        queue = CatalogQueue(attach.vhost, attach.queue)
+        queue = CatalogQueue(attach_request.vhost, attach_request.queue)
         if not mirror.is_current:
             raise leader_unavailable_error("the queue's node cannot reach the messaging catalog")
-        if attach.queue_id:
+        if attach_request.queue_id:
             queue = mirror.topology.queues.get(queue.key, queue)
-        elif not attach.queue.startswith(NATIVE_PREFIX):
-            replies = self.reply_queues.get(attach.queue)
-            if replies is None or replies.vhost != attach.vhost:
-                raise unknown_queue_error(attach.vhost, attach.queue)
-            queue = replies
-        if queue.queue_id == attach.queue_id and queue.member in (0, mirror.caller.member):
+        elif not attach_request.queue.startswith(NATIVE_PREFIX):
+            reply_queue = self.reply_queues.get(attach_request.queue)
+            if reply_queue is None or reply_queue.vhost != attach_request.vhost:
+                raise unknown_queue_error(attach_request.vhost, attach_request.queue)
+            queue = reply_queue
+        if queue.queue_id == attach_request.queue_id and queue.member in (0, mirror.caller.member):
             host = self.get_or_start(queue)
-            if not host.has_ended and host.queue.queue_id == attach.queue_id:
+            if not host.has_ended and host.queue.queue_id == attach_request.queue_id:
                 return host
         raise leader_unavailable_error(
-            f"node {mirror.caller.node} does not host queue {attach.queue!r}"
+            f"node {mirror.caller.node} does not host queue {attach_request.queue!r}"
         )
 
     def check_unowned(self, name: str) -> None:
         """Raise RESOURCE_RESERVED if a topic or native queue holds a messaging queue's messages."""
-        if isinstance(queue := self._stored_entries.get(name), CatalogQueue):
+        if isinstance(queue := self._catalog_entries_by_stored_name.get(name), CatalogQueue):
             kind = "exchange" if queue.forward_to else "queue"
             raise StreamlogError(
                 Reason.RESOURCE_RESERVED,
@@ -131,9 +135,12 @@ class QueueHosts:
             return MemoryStore(
                 queue_options(queue.arguments).max_priority, self.memory, queue.owner
             )
-        are_many = len(self._stored_entries) > self._settings.current.messaging_prepared_queues
-        may_defer = is_first and are_many and bool(queue.queue_id)
-        store = await self._storage.open_store(queue, wake, may_defer=may_defer)
+        has_many_queues = (
+            len(self._catalog_entries_by_stored_name)
+            > self._settings.current.messaging_prepared_queues
+        )
+        can_defer_topic_creation = is_first and has_many_queues and bool(queue.queue_id)
+        store = await self._storage.open_store(queue, wake, may_defer=can_defer_topic_creation)
         self.failures.pop(queue.native_name, None)
         return store
 
@@ -146,20 +153,24 @@ class QueueHosts:
         }
         return max(sizes_by_host, key=sizes_by_host.__getitem__)
 
-    def delete_in_background(self, queue: CatalogQueue, fence: int = 0) -> None:
+    def delete_in_background(self, queue: CatalogQueue, fence_token: int = 0) -> None:
         """Delete a queue from the catalog in the background, and retry for as long as that takes.
 
-        If `fence` is not 0, the queue is deleted only if its entry still has that fence token.
+        If `fence_token` is not 0, the queue is deleted only if its entry still has that fence token.
         """
 
         async def delete() -> None:
             with suppress(StreamlogError):
-                await retrying(lambda: delete_sealed_queue(self._mirror, queue, fence), None)
+                await retrying(
+                    lambda: delete_queue_unless_cancelled(self._mirror, queue, fence_token), None
+                )
 
         self._tasks.start(delete(), "delete an unused queue")
 
     def on_host_ended(self, host: QueueHost, error: StreamlogError) -> None:
-        if isinstance(self._stored_entries.get(name := host.queue.native_name), CatalogQueue):
+        if isinstance(
+            self._catalog_entries_by_stored_name.get(name := host.queue.native_name), CatalogQueue
+        ):
             self.failures[name] = error.message
         self._tasks.start(self._close_and_remove(host), "end a queue's host")
 
@@ -167,7 +178,8 @@ class QueueHosts:
         await host.close()
         del self.running[name := host.queue.native_name]
         self._schedule_check(
-            name, at_once=isinstance(self._stored_entries.get(name), DeletedQueueStorage)
+            name,
+            at_once=isinstance(self._catalog_entries_by_stored_name.get(name), DeletedQueueStorage),
         )
 
     # Following the catalog.
@@ -177,9 +189,9 @@ class QueueHosts:
     ) -> None:
         if (
             isinstance(old_entry, CatalogQueue | DeletedQueueStorage)
-            and self._stored_entries.get(old_entry.stored_name) == old_entry
+            and self._catalog_entries_by_stored_name.get(old_entry.stored_name) == old_entry
         ):
-            del self._stored_entries[old_entry.stored_name]
+            del self._catalog_entries_by_stored_name[old_entry.stored_name]
             self.failures.pop(old_entry.stored_name, None)
             for names in self._names_to_start.values():
                 names.pop(old_entry.stored_name, None)
@@ -194,13 +206,13 @@ class QueueHosts:
         if isinstance(new_entry, DeletedQueueStorage) or (
             isinstance(new_entry, CatalogQueue) and not new_entry.node
         ):
-            self._stored_entries[new_entry.stored_name] = new_entry
+            self._catalog_entries_by_stored_name[new_entry.stored_name] = new_entry
             self._schedule_check(new_entry.stored_name, at_once=True)
 
     def _schedule_check(self, name: str, *, at_once: bool = False) -> None:
         """Have `run` check whether this node must start a queue's host, or delete the queue's storage."""
-        if name in self._stored_entries:
-            self._names_to_locate[name] = None
+        if name in self._catalog_entries_by_stored_name:
+            self._names_awaiting_coordinator_lookup[name] = None
         if at_once:
             self._change_signal.notify()
 
@@ -210,12 +222,14 @@ class QueueHosts:
         The loop also deletes the topics and native queues that deleted queues have left behind.
         """
         while True:
-            await self._change_signal.wait_until(lambda: self._names_to_locate, POLL_S)
+            await self._change_signal.wait_until(
+                lambda: self._names_awaiting_coordinator_lookup, POLL_S
+            )
             try:
-                for name in list(self._names_to_locate):
+                for name in list(self._names_awaiting_coordinator_lookup):
                     partition = await self._storage.coordinator_partition(name)
                     self._names_to_start.setdefault(partition, {})[name] = (
-                        self._names_to_locate.pop(name)
+                        self._names_awaiting_coordinator_lookup.pop(name)
                     )
             except StreamlogError:
                 await asyncio.sleep(POLL_S)
@@ -232,26 +246,29 @@ class QueueHosts:
                 host.wake()
 
     def _start_hosts_or_deletions(self, names: dict[str, None]) -> None:
-        """Take up to STARTS_MAX queue names, and start each one's host or the deletion of its storage."""
-        for name in list(islice(names, STARTS_MAX)):
+        """Take up to HOST_STARTS_PER_ROUND_MAX queue names, and start each one's host or the deletion of its storage."""
+        for name in list(islice(names, HOST_STARTS_PER_ROUND_MAX)):
             del names[name]
-            entry = self._stored_entries.get(name)
+            entry = self._catalog_entries_by_stored_name.get(name)
             host = self.running.get(name)
             if name in self._names_being_deleted or (host and not host.queue.node):
                 continue  # The name returns when that work ends.
             if isinstance(entry, CatalogQueue):
                 self.get_or_start(entry)
-            elif entry is not None and len(self._names_being_deleted) >= DELETIONS_MAX:
+            elif (
+                entry is not None
+                and len(self._names_being_deleted) >= CONCURRENT_STORAGE_DELETIONS_MAX
+            ):
                 names[name] = None
             elif entry is not None:
                 self._names_being_deleted[name] = None
                 self._tasks.start(self._delete_storage(entry), "delete a queue's topic")
 
-    async def _delete_storage(self, leftover: DeletedQueueStorage) -> None:
+    async def _delete_storage(self, deleted_storage: DeletedQueueStorage) -> None:
         with suppress(StreamlogError):
-            await self._storage.delete(leftover)
-        del self._names_being_deleted[leftover.stored_name]
-        self._schedule_check(leftover.stored_name)
+            await self._storage.delete(deleted_storage)
+        del self._names_being_deleted[deleted_storage.stored_name]
+        self._schedule_check(deleted_storage.stored_name)
 
 
 class LinkDispatcher:
@@ -273,21 +290,25 @@ class LinkDispatcher:
 
         A request without an action ends the link.
         """
-        link = request.link
+        link_id = request.link
         action = request.WhichOneof("action")
         if action == "live":
             self._relay.handle_batch(request, self._send)
         elif action == "attach":
-            attachment = LinkAttachment(link, request.attach.member, self._send)
+            attachment = LinkAttachment(link_id, request.attach.member, self._send)
             try:
-                self._links[link] = self._hosts.host_for_link(request.attach), attachment
+                self._links[link_id] = self._hosts.host_for_link(request.attach), attachment
             except StreamlogError as error:
-                self._send(pb.CarryResponse(link=link, error=to_proto(error)))
-        if host_and_attachment := self._links.get(link) if action else self._links.pop(link, None):
+                self._send(pb.CarryResponse(link=link_id, error=to_proto(error)))
+        if (
+            host_and_attachment := self._links.get(link_id)
+            if action
+            else self._links.pop(link_id, None)
+        ):
             host, attachment = host_and_attachment
             host.handle_request(attachment, request)
 
     def close(self) -> None:
         """End all links, because their node can no longer be reached."""
-        for link in list(self._links):
-            self.receive(pb.CarryRequest(link=link))
+        for link_id in list(self._links):
+            self.receive(pb.CarryRequest(link=link_id))

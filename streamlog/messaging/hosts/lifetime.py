@@ -1,6 +1,7 @@
-"""Decides when a queue ends by itself, because it is auto-delete, has expired, or is an empty list.
+"""Decides when a queue is deleted automatically.
 
-All times are monotonic.
+That happens to an auto-delete queue, to a queue that stays unused for its `x-expires`, and to an
+empty Redis list. All times are on the monotonic clock.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ class QueueLifetime:
     def __init__(self, queue: CatalogQueue, clock: Clock) -> None:
         self._now_ms = clock.monotonic_ms
         self.was_consumed = False
-        self._expires_ms = queue_options(queue.arguments).expires_ms or inf
+        self._idle_timeout_ms = queue_options(queue.arguments).expires_ms or inf
         self._last_used_ms = self._started_ms = self._now_ms()
         self._kept_until_ms = self._last_used_ms + (RECONNECT_GRACE_MS if queue.was_consumed else 0)
 
@@ -47,15 +48,15 @@ class QueueLifetime:
         """Return when the queue is deleted if it stays without consumers."""
         is_abandoned = queue.auto_delete and (self.was_consumed or queue.was_consumed)
         return max(
-            self._last_used_ms + (0 if is_abandoned else self._expires_ms), self._kept_until_ms
+            self._last_used_ms + (0 if is_abandoned else self._idle_timeout_ms), self._kept_until_ms
         )
 
     async def delete_list_if_idle(
-        self, queue: CatalogQueue, store: MessageStore, fences: DeletionFences, consumers: int
+        self, queue: CatalogQueue, store: MessageStore, fences: DeletionFences, consumer_count: int
     ) -> float:
         """Delete a Redis list that has stayed empty and unused. Return the time of the next check."""
         now_ms = self._now_ms()
-        if consumers or store.ready_count or store.has_leases:
+        if consumer_count or store.ready_count or store.has_leases:
             self._last_used_ms = now_ms
         elif now_ms >= self._last_used_ms + EMPTY_LIST_KEPT_MS:
             await fences.delete_if_empty(queue, store)

@@ -29,8 +29,11 @@ TRIM_INTERVAL_S: Final = 5.0
 """Settled messages are deleted from the topic after this time."""
 SMALL_TRIM_BYTES: Final = 1 << 20
 SMALL_TRIMS_MAX: Final = 50
-"""The most small trims of a node per TRIM_INTERVAL_S. Each trim replaces a file on every replica."""
-SCAN_RECORDS: Final = 32
+"""How many trims that free less than SMALL_TRIM_BYTES a node may make per TRIM_INTERVAL_S.
+
+A trim deletes settled messages from a queue's topic, and replaces a file on every replica.
+"""
+SIZE_SCAN_CHUNK_RECORDS: Final = 32
 
 
 class TrimRateLimiter:
@@ -81,14 +84,18 @@ class NativeQueueStore(MessageStore):
         self._trimmed_to_offset = 0
         self._is_trim_due = False
         self._transactional_appends = 1
-        """A count of transactional appends.
+        """How often a transactional append has started or ended since transactions were last seen closed.
 
-        It is 0 while no transaction is known to be open in the topic.
+        At 0, `wait_for_transactions` has nothing to wait for. It starts at 1, so that the first call checks
+        the topic.
         """
         self._redelivered_receipts: set[bytes] = set()
         """The receipts of the taken messages that a client may have had before."""
-        self._undelivered_messages: set[bytes] = set()
-        """The messages that returned without reaching a client, yet are marked as redelivered."""
+        self._unseen_message_keys: set[bytes] = set()
+        """The keys of the messages that were requeued before any client saw them.
+
+        The native queue marks them as redelivered, and this store clears that flag on their next delivery.
+        """
         self._schedule_trim()
 
     @property
@@ -183,8 +190,8 @@ class NativeQueueStore(MessageStore):
         """Clear the redelivered flag of a message that has never reached a client."""
         was_unseen = (
             message_key := message_key_of(taken_message.receipt)
-        ) in self._undelivered_messages
-        self._undelivered_messages.discard(message_key)
+        ) in self._unseen_message_keys
+        self._unseen_message_keys.discard(message_key)
         if was_unseen and taken_message.deliveries == 1:
             return taken_message._replace(redelivered=False)
         self._redelivered_receipts.add(taken_message.receipt)
@@ -205,14 +212,17 @@ class NativeQueueStore(MessageStore):
             if self._own_partition
             else []
         )
-        for message, delivery, cursor in messages:  # Unread records may have any size.
+        for message, delivery, offsets_by_priority in messages:  # Unread records may have any size.
             sequence_number = message.offset + 1
             is_taken = delivery.phase == LEASED
             for _, (record, enqueued_at_ms) in enumerate_records(
                 (await self._topic_access.read_records([message]))[0]
             ):
                 remaining_bytes -= record.ByteSize()
-                if not cursor or message.offset >= cursor[priority_of(record)]:
+                if (
+                    not offsets_by_priority
+                    or message.offset >= offsets_by_priority[priority_of(record)]
+                ):
                     browsed_message = Browsed(
                         record=record,
                         sequence_number=sequence_number,
@@ -238,7 +248,7 @@ class NativeQueueStore(MessageStore):
 
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
         if how == DISPOSITION_RELEASE and self._own_partition is not None:
-            self._undelivered_messages.update(
+            self._unseen_message_keys.update(
                 message_key_of(receipt)
                 for receipt in receipts
                 if receipt not in self._redelivered_receipts
@@ -256,20 +266,25 @@ class NativeQueueStore(MessageStore):
         self._worker.settle(receipts, disposition, delay_ms)
 
     def purge(self) -> None:
-        self._undelivered_messages.clear()
+        self._unseen_message_keys.clear()
         self._worker.purge()
         self._bytes_taken_since_trim += SMALL_TRIM_BYTES
         self._schedule_trim()
 
     async def ready_bytes(self) -> int:
         total_bytes = 0
-        for row, cursor in self._worker.waiting_message_ranges():
-            for chunk_start in range(0, row.length, SCAN_RECORDS):
-                chunk_range = row.subrange(chunk_start, min(SCAN_RECORDS, row.length - chunk_start))
+        for message_range, offsets_by_priority in self._worker.waiting_message_ranges():
+            for chunk_start in range(0, message_range.length, SIZE_SCAN_CHUNK_RECORDS):
+                chunk_range = message_range.subrange(
+                    chunk_start, min(SIZE_SCAN_CHUNK_RECORDS, message_range.length - chunk_start)
+                )
                 for index, (record, _) in enumerate_records(
                     (await self._topic_access.read_records([chunk_range]))[0]
                 ):
-                    if not cursor or chunk_range.offset + index >= cursor[priority_of(record)]:
+                    if (
+                        not offsets_by_priority
+                        or chunk_range.offset + index >= offsets_by_priority[priority_of(record)]
+                    ):
                         total_bytes += len(record.value)
                 await asyncio.sleep(0)
         return total_bytes
@@ -277,9 +292,9 @@ class NativeQueueStore(MessageStore):
     def close(self) -> None:
         self._worker.close()
 
-    def call_when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
+    def call_when_committed(self, callback: Callable[[], None], *, at_once: bool = False) -> None:
         commits = self._worker.commits
-        commits.call_when_committed(commits.next_revision, call)
+        commits.call_when_committed(commits.next_revision, callback)
         commits.request_commit(at_once=at_once)
 
     async def claim_inherited(self, receipts: Sequence[bytes]) -> None:
@@ -324,6 +339,13 @@ class NativeQueueStore(MessageStore):
 
 
 def _messages_of_run(run: DeliveredRun) -> Iterable[TakenMessage]:
-    history = repeat(run.deliveries), repeat(run.redelivered)
-    numbers = range(run.offset + 1, run.offset + 1 + len(run.records))
-    return map(TakenMessage, run.receipts, run.records, run.timestamps_ms, *history, numbers)
+    delivery_columns = repeat(run.deliveries), repeat(run.redelivered)
+    sequence_numbers = range(run.offset + 1, run.offset + 1 + len(run.records))
+    return map(
+        TakenMessage,
+        run.receipts,
+        run.records,
+        run.timestamps_ms,
+        *delivery_columns,
+        sequence_numbers,
+    )

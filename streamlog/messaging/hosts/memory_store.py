@@ -25,7 +25,10 @@ NODE_BYTES_MAX: Final = 256 << 20
 OVERHEAD_BYTES: Final = 300
 PRODUCERS_MAX: Final = 1_000
 _RECEIPT: Final = struct.Struct(">hQQ")
-"""As in a native queue's receipt, only the last eight bytes differ between deliveries."""
+"""The layout of a receipt: the message's negated priority, its id, and how often it was requeued.
+
+As in a native queue's receipt, only the last eight bytes differ between deliveries of a message.
+"""
 
 
 class _Message(NamedTuple):
@@ -47,9 +50,9 @@ class MemoryStore(MessageStore):
         self._owner = owner
         self._ready: SortedList[_Message] = SortedList()
         self._taken: dict[int, _Message] = {}
-        self._last_batches: dict[int, tuple[int, int]] = {}
+        self._last_batch_by_producer: dict[int, tuple[int, int]] = {}
         """The epoch and the number of records of each producer's last batch."""
-        self._last_id = self.size_bytes = 0
+        self._last_message_id = self.size_bytes = 0
 
     @property
     def used_percent(self) -> int:
@@ -63,7 +66,7 @@ class MemoryStore(MessageStore):
     async def append(self, records: Sequence[Record], batch: Publish) -> int:
         producer_id = batch.producer_id
         epoch = batch.epoch
-        last_epoch, last_record_count = self._last_batches.get(producer_id, (0, 0))
+        last_epoch, last_record_count = self._last_batch_by_producer.get(producer_id, (0, 0))
         if epoch <= last_epoch or not records:
             return last_record_count if epoch == last_epoch else len(records)
         encoded_records = [record.SerializeToString() for record in records]
@@ -77,17 +80,17 @@ class MemoryStore(MessageStore):
                 f" hold {NODE_BYTES_MAX >> 20} MiB together",
             )
         self._add_size_bytes(size_bytes)
-        self._last_batches.pop(producer_id, None)
-        self._last_batches[producer_id] = epoch, len(records)
-        if len(self._last_batches) > PRODUCERS_MAX:
-            del self._last_batches[next(iter(self._last_batches))]
+        self._last_batch_by_producer.pop(producer_id, None)
+        self._last_batch_by_producer[producer_id] = epoch, len(records)
+        if len(self._last_batch_by_producer) > PRODUCERS_MAX:
+            del self._last_batch_by_producer[next(iter(self._last_batch_by_producer))]
         for record, encoded_record in zip(records, encoded_records, strict=True):
             priority = 0
             if self._max_priority:
                 priority = Envelope.from_record(record).properties.get("priority", 0)
-            self._last_id += 1
+            self._last_message_id += 1
             self._ready.add(
-                _Message(-min(priority, self._max_priority), self._last_id, encoded_record)
+                _Message(-min(priority, self._max_priority), self._last_message_id, encoded_record)
             )
         return len(records)
 
@@ -144,17 +147,17 @@ class MemoryStore(MessageStore):
         return browsed_messages, browsed_messages[-1].sequence_number + 1 if browsed_messages else 0
 
     def is_taken(self, receipt: bytes) -> bool:
-        _, id_, takes = _RECEIPT.unpack(receipt)
-        return id_ in self._taken and self._taken[id_].requeue_count == takes
+        _, message_id, requeue_count = _RECEIPT.unpack(receipt)
+        return message_id in self._taken and self._taken[message_id].requeue_count == requeue_count
 
     async def get_taken(self, receipt: bytes) -> TakenMessage | None:
-        _, id_, _ = _RECEIPT.unpack(receipt)
-        return _to_taken_message(self._taken[id_]) if self.is_taken(receipt) else None
+        _, message_id, _ = _RECEIPT.unpack(receipt)
+        return _to_taken_message(self._taken[message_id]) if self.is_taken(receipt) else None
 
     def settle(self, receipts: Sequence[bytes], how: pb.Disposition) -> None:
         is_ack = how == pb.DISPOSITION_ACK
         removed_messages = []
-        for rank, message_id, requeue_count in map(_RECEIPT.unpack, receipts):
+        for negated_priority, message_id, requeue_count in map(_RECEIPT.unpack, receipts):
             if (message := self._taken.get(message_id)) and (
                 is_ack or message.requeue_count == requeue_count
             ):
@@ -167,7 +170,7 @@ class MemoryStore(MessageStore):
                         message._replace(deliveries=deliveries, requeue_count=requeue_count + 1)
                     )
             elif is_ack:  # The message may have returned when its link broke.
-                ready_index = self._ready.bisect_left(_Message(rank, message_id, b""))
+                ready_index = self._ready.bisect_left(_Message(negated_priority, message_id, b""))
                 if ready_index < len(self._ready) and self._ready[ready_index].id == message_id:
                     removed_messages.append(self._ready.pop(ready_index))
         self._add_size_bytes(

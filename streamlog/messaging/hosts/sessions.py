@@ -1,10 +1,10 @@
-"""Gives each message session of a queue to one holder at a time, and delivers its messages in order.
+"""Gives each message session of a queue to one consumer at a time, and delivers its messages in order.
 
-A holder is a consumer with a random *token*. A lock is committed before its holder is notified, and
-the next host honours each stored lock for its full duration. A lock therefore does not depend on a
-link.
+The consumer holds a lock on the session, and is identified by a random token. A lock is committed
+before its holder is notified, and the queue's next host honours each stored lock for its full
+duration. So a lock survives the loss of a link.
 
-Invariant: the messages of a lock that has ended return before any others are delivered.
+Invariant: when a lock ends, its unsettled messages are requeued before any others are delivered.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ CLOCK_DRIFT_FACTOR: Final = 1.1
 """A lock lasts longer at the host by this factor, because its holder's clock may be slower."""
 
 Responder = Callable[[pb.CarryResponse], None]
-"""A function that sends a response once all decisions so far are committed."""
+"""A function that sends a response once the queue's locks and settlements so far are committed."""
 
 
 class _SessionLock(NamedTuple):
@@ -73,59 +73,63 @@ class MessageSessions:
         self._clock = clock
         self._index = store.start_session_index(wake)
         self._locks: dict[int, _SessionLock] = {}
-        """The locks by token, in the order in which they expire."""
+        """The locks on message sessions by their holders' tokens, in the order in which they expire."""
         self._waiting_accepts: dict[int, tuple[LinkAttachment, Responder]] = {}
-        """The calls that wait for the next available session, by token."""
+        """The requests that wait to lock the next available message session, by their receivers' tokens."""
         self._released_sessions: dict[str, native.Disposition] = {}
-        """The sessions whose former holder's messages must be requeued, each with the disposition."""
-        for session, token in self._index.stored.locks.items():
-            self._extend_lock(token, session)
+        """The message sessions whose lock has ended, and whose unsettled messages must still be requeued.
+
+        Each value says how to requeue them: NACK counts a failed delivery, and RELEASE does not.
+        """
+        for session_id, session_token in self._index.stored.locks.items():
+            self._extend_lock(session_token, session_id)
 
     def close(self) -> None:
-        """Drop the references to the host."""
+        """Close the session index and forget the waiting requests, so that nothing refers to the host."""
         self._index.close()
         self._waiting_accepts.clear()
 
     def handle_call(
-        self, attachment: LinkAttachment, request: pb.SessionCall, answer: Responder
+        self, attachment: LinkAttachment, request: pb.SessionCall, respond: Responder
     ) -> None:
         """Handle a request to lock, renew or list message sessions, or to get or set a session's state.
 
         A request to lock any session is answered once one is available. Every request may be repeated.
         Raises StreamlogError.
         """
-        token = request.token
+        session_token = request.token
         response = pb.CarryResponse()
         action = request.WhichOneof("action")
-        lock = self._locks.get(token)
+        lock = self._locks.get(session_token)
         if action == "list_from":
             response.sessions.extend(self._index.session_ids()[request.list_from :][:PAGE_SESSIONS])
         elif lock is None:
             if action != "accept":
                 raise lock_lost_error()
             if not request.accept:
-                self._waiting_accepts[token] = attachment, answer
+                self._waiting_accepts[session_token] = attachment, respond
                 return
-            response = self._grant_lock(token, request.accept)
+            response = self._grant_lock(session_token, request.accept)
         elif action == "get_state":
             response.bodies.append(self._index.stored.states.get(lock.session, b""))
         elif action == "set_state":
             self._index.stored.set_state(lock.session, request.set_state, self._owner)
         else:
-            response = self._extend_lock(token, lock.session)
-        answer(response)
+            response = self._extend_lock(session_token, lock.session)
+        respond(response)
 
     def release(
-        self, token: int, disposition: native.Disposition = native.DISPOSITION_RELEASE
+        self, session_token: int, disposition: native.Disposition = native.DISPOSITION_RELEASE
     ) -> None:
         """Release the session lock with this token, or cancel the request that is waiting for one.
 
-        `disposition` is the disposition of the session's unsettled messages.
+        `disposition` says how the session's unsettled messages are requeued: NACK counts a failed delivery,
+        and RELEASE does not.
         """
-        if waiting_accept := self._waiting_accepts.pop(token, None):
-            _, answer = waiting_accept
-            answer(pb.CarryResponse(error=to_proto(lock_lost_error())))
-        if lock := self._locks.pop(token, None):
+        if waiting_accept := self._waiting_accepts.pop(session_token, None):
+            _, respond = waiting_accept
+            respond(pb.CarryResponse(error=to_proto(lock_lost_error())))
+        if lock := self._locks.pop(session_token, None):
             self._index.set_lock(lock.session, 0)
             self._released_sessions.setdefault(lock.session, disposition)
 
@@ -135,23 +139,23 @@ class MessageSessions:
         The link's node repeats those requests, and keeps the locks that it already has.
         """
         self._waiting_accepts = {
-            token: (caller, answer)
-            for token, (caller, answer) in self._waiting_accepts.items()
-            if caller is not attachment
+            session_token: (waiting_attachment, respond)
+            for session_token, (waiting_attachment, respond) in self._waiting_accepts.items()
+            if waiting_attachment is not attachment
         }
 
-    def _grant_lock(self, token: int, session: str) -> pb.CarryResponse:
-        if session in self._index.stored.locks:
-            error_message = f"the session {session!r} is locked by another receiver"
+    def _grant_lock(self, session_token: int, session_id: str) -> pb.CarryResponse:
+        if session_id in self._index.stored.locks:
+            error_message = f"the session {session_id!r} is locked by another receiver"
             raise StreamlogError(Reason.RESOURCE_RESERVED, error_message)
-        self._index.set_lock(session, token)
-        return self._extend_lock(token, session)
+        self._index.set_lock(session_id, session_token)
+        return self._extend_lock(session_token, session_id)
 
-    def _extend_lock(self, token: int, session: str) -> pb.CarryResponse:
-        self._locks.pop(token, None)
+    def _extend_lock(self, session_token: int, session_id: str) -> pb.CarryResponse:
+        self._locks.pop(session_token, None)
         end_ms = self._clock.monotonic_ms() + CLOCK_DRIFT_FACTOR * self._options.lock_duration_ms
-        self._locks[token] = _SessionLock(session, end_ms)
-        return pb.CarryResponse(sessions=[session])
+        self._locks[session_token] = _SessionLock(session_id, end_ms)
+        return pb.CarryResponse(sessions=[session_id])
 
     async def serve(self, consumers: HostedConsumers) -> float:
         """Expire session locks, give free sessions to waiting receivers, and deliver messages.
@@ -165,8 +169,10 @@ class MessageSessions:
         await self._requeue_released_messages()
         await self._reject_sessionless()
         while self._waiting_accepts and self._index.available_sessions:
-            _, answer = self._waiting_accepts.pop(token := next(iter(self._waiting_accepts)))
-            answer(self._grant_lock(token, next(iter(self._index.available_sessions))))
+            _, respond = self._waiting_accepts.pop(
+                session_token := next(iter(self._waiting_accepts))
+            )
+            respond(self._grant_lock(session_token, next(iter(self._index.available_sessions))))
         return min(await self._deliver(consumers), self._next_lock_expiry_ms())
 
     def _next_lock_expiry_ms(self) -> float:
@@ -197,11 +203,11 @@ class MessageSessions:
 
     async def _deliver(self, consumers: HostedConsumers) -> float:
         """Deliver the next messages of each locked session to its holder, with one commit for all."""
-        holders: dict[str, HostedConsumer] = {}
+        consumers_by_session: dict[str, HostedConsumer] = {}
         message_ids: list[int] = []
         for consumer in consumers.next_in_turn(len(consumers.all)):
             if lock := self._locks.get(consumer.session_token):
-                holders[lock.session] = consumer
+                consumers_by_session[lock.session] = consumer
                 message_ids += self._index.next_ready_ids(
                     lock.session, min(consumer.credit, ROUND_MESSAGES_MAX - len(message_ids))
                 )
@@ -210,7 +216,7 @@ class MessageSessions:
         messages_by_consumer: dict[HostedConsumer, list[TakenMessage]] = {}
         for taken_message in await self._take(message_ids):
             messages_by_consumer.setdefault(
-                holders[session_of_group(group_id(taken_message.record))], []
+                consumers_by_session[session_of_group(group_id(taken_message.record))], []
             ).append(taken_message)
         if not self._store.has_ended:
             consumers.deliver(messages_by_consumer)

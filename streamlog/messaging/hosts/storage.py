@@ -1,8 +1,8 @@
 """Creates and deletes the topic and the native queue behind a stored queue, at its coordinator.
 
-The catalog is the source of truth. Whoever hosts a queue creates what is missing, so no step needs to
-be atomic. In a cluster with many queues, that waits for the queue's first message (ADR 76). All
-methods may be repeated, and raise StreamlogError.
+The catalog is the source of truth. Whoever hosts a queue creates what is missing, so no step needs
+to be atomic. In a cluster with many queues, the topic and the native queue are created only when
+the queue gets its first message (ADR 76). All methods may be repeated, and raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -150,11 +150,13 @@ class QueueStorage:
             return None
         store = EmptyStore(name, coordinator, self._view, wake)
         # Nothing is stored about former hosts, so their consumers get time after any interruption.
-        reachable_s = max(
+        reachable_since_s = max(
             coordinator.leader_state().term_started_s, self._mirror.lease_held_since_s
         )
-        is_recent = asyncio.get_running_loop().time() < reachable_s + MEMBER_TIMEOUT_S
-        store.is_inherited = is_recent and coordinator.term > 1
+        was_recently_interrupted = (
+            asyncio.get_running_loop().time() < reachable_since_s + MEMBER_TIMEOUT_S
+        )
+        store.is_inherited = was_recently_interrupted and coordinator.term > 1
         return store
 
     async def _coordinator_of(self, name: str) -> QueueCoordinator:
@@ -236,10 +238,10 @@ def _create_queue_request(queue: CatalogQueue) -> pb.CreateQueueRequest:
 
     The native queue has no owner, because the messaging core checks permissions itself.
     """
-    levels = min(queue_options(queue.arguments).max_priority + 1, PRIORITY_LEVELS_MAX)
+    priority_level_count = min(queue_options(queue.arguments).max_priority + 1, PRIORITY_LEVELS_MAX)
     definition = pb.QueueDefinition(
         bindings=[pb.Binding(topic=queue.source_topic or queue.stored_name)],
-        settings={**_QUEUE_SETTINGS, "priority.levels": str(levels)},
+        settings={**_QUEUE_SETTINGS, "priority.levels": str(priority_level_count)},
     )
     return pb.CreateQueueRequest(
         queue=queue.stored_name, definition=definition, from_end=bool(queue.source_topic)

@@ -34,7 +34,10 @@ class MessageStore:
     is_inherited = False
     """Whether the queue may have had another host before this one."""
     recipients: RecipientNodes | None = None
-    """The links that may hold messages, if the queue can move to another host."""
+    """The nodes that may have unsettled messages of the queue, or None if the queue cannot change hosts.
+
+    After a failover, the next host waits for these nodes to report their messages.
+    """
 
     @property
     def ready_count(self) -> int:
@@ -73,16 +76,19 @@ class MessageStore:
         return False
 
     async def append(self, records: Sequence[Record], batch: Publish) -> int:
-        """Store the records that the queue admits from a published batch, and return their number.
+        """Store the records that the queue admits from a published batch, and return how many are stored.
 
-        `records` are the batch's first records, and may be empty. If an earlier attempt has stored part
-        of the same batch, nothing is stored, and that attempt's number is returned. Each record's
+        `records` are the batch's first records, and may be empty. If an earlier attempt has stored part of
+        the same batch, nothing is stored, and that attempt's count is returned. Each record's
         `timestamp_delta_ms` is its time of arrival.
         """
         raise NotImplementedError
 
     async def take(self, count: int) -> list[TakenMessage]:
-        """Take up to `count` messages, and about a mebibyte at most."""
+        """Hand out up to `count` ready messages, of about 1 MiB at most, for delivery.
+
+        They stay in the store, as unsettled, until `settle` is called with their receipts.
+        """
         return []
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
@@ -116,7 +122,7 @@ class MessageStore:
         return 0
 
     def close(self) -> None:
-        """Release everything, because the host has ended."""
+        """Release the store's memory and other resources, because the queue's host has stopped."""
 
     def requeue_with_delay(
         self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool
@@ -127,9 +133,9 @@ class MessageStore:
         """
         self.settle(receipts, DISPOSITION_NACK)
 
-    def call_when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
+    def call_when_committed(self, callback: Callable[[], None], *, at_once: bool = False) -> None:
         """Call a function once the settlements so far are committed, or when the store has ended."""
-        call()
+        callback()
 
     async def wait_for_transactions(self) -> bool:
         """Wait briefly for the open transactions that have published to the queue.

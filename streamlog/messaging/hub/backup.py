@@ -1,14 +1,16 @@
-"""Saves persistent sessions and retained messages for a backup, and adds them to running hubs.
+"""Backs up persistent MQTT sessions and retained messages, and restores them to running hubs.
 
-Packet ids and wills are not saved. Clients have moved on since the backup, so an old packet id would
-make a new message look like a repetition.
+Packet ids and wills are not saved. Clients have moved on since the backup, so an old packet id
+would make a new message look like a duplicate.
 
-A backup merges each guest session with its main session, and a restore divides them again. So a
-backup does not depend on the number of hubs.
+A client may have a second, *guest* session at the central hub for its shared subscriptions. A
+backup merges it with the main session, and a restore divides them again. So a backup does not
+depend on the number of hubs.
 
 Invariant: a restore changes no session, shared subscription or retained message that clients have
 created.
-Invariant: restoring a piece again has no effect, because each mailbox remembers its last message.
+Invariant: restoring a saved session or message twice has no further effect, because each mailbox
+remembers the last message that was restored into it.
 """
 
 from __future__ import annotations
@@ -41,9 +43,15 @@ from streamlog.serving.error_mapping import parse
 from streamlog.v1.record_pb2 import Record
 
 COPIES_PER_PIECE: Final = 10_000
-"""The most copies in one piece of a backup. A message with more is saved in several pieces."""
+"""The most pending deliveries of one MQTT message that a backup saves in one `SavedPiece`.
+
+A message that waits for more subscribers than this is saved in several pieces.
+"""
 RESTORED_GUEST_KEY: Final = 1 << 62
-"""The guest key of restored sessions. No hub issues it."""
+"""The key that links a restored MQTT session with its guest session at the central hub.
+
+The guest session holds the client's shared subscriptions. No hub issues this key by itself.
+"""
 
 
 class _SavedMailbox(NamedTuple):
@@ -64,71 +72,82 @@ def backup_pieces(stored_state: CatalogState) -> Iterator[SavedPiece | None]:
 
     None is yielded after each small step of work, so that the caller can let the event loop run.
     """
-    roots: dict[str | None, dict[int, bytes]] = defaultdict(dict)
-    children: dict[int, list[bytes]] = defaultdict(list)
+    rows_by_kind: dict[str | None, dict[int, bytes]] = defaultdict(dict)
+    child_rows_by_parent: dict[int, list[bytes]] = defaultdict(list)
     for bucket in stored_state.rows:
         for row_number, encoded_row in bucket.items():
             row = Row.FromString(encoded_row)
-            if parent := row.subscription.session or row.copy.message or row.retained.message:
-                children[parent].append(encoded_row)
+            if (
+                parent_row_number := row.subscription.session
+                or row.copy.message
+                or row.retained.message
+            ):
+                child_rows_by_parent[parent_row_number].append(encoded_row)
             else:
-                roots[row.WhichOneof("kind")][row_number] = encoded_row
+                rows_by_kind[row.WhichOneof("kind")][row_number] = encoded_row
             yield None
-    mailboxes: _Mailboxes = {}
+    mailboxes_by_row_number: _Mailboxes = {}
     hub = max(
-        [Row.FromString(encoded_row).spread.hub for encoded_row in roots["spread"].values()],
+        [Row.FromString(encoded_row).spread.hub for encoded_row in rows_by_kind["spread"].values()],
         default=CENTRAL_HUB,
     )
-    for row_number, encoded_row in roots["group"].items():
+    for row_number, encoded_row in rows_by_kind["group"].items():
         group = Row.FromString(encoded_row).group
-        mailboxes[row_number] = _SavedMailbox(
+        mailboxes_by_row_number[row_number] = _SavedMailbox(
             (group.vhost, group.pattern, group.name), is_shared=True
         )
         yield None
-    for row_number, encoded_row in roots["session"].items():
+    for row_number, encoded_row in rows_by_kind["session"].items():
         if (session := Row.FromString(encoded_row).session).expiry_s:
             if hub or not session.guest_key:
-                mailboxes[row_number] = _SavedMailbox(_session_name(session), is_shared=False)
+                mailboxes_by_row_number[row_number] = _SavedMailbox(
+                    _session_name(session), is_shared=False
+                )
             saved_fields = ("vhost", "user", "client_id", "roles", "expiry_s", "guest_key")
             yield SavedPiece(
                 hub=hub,
                 session={name: getattr(session, name) for name in saved_fields},
                 subscriptions=[
-                    Row.FromString(encoded_row).subscription for encoded_row in children[row_number]
+                    Row.FromString(encoded_row).subscription
+                    for encoded_row in child_rows_by_parent[row_number]
                 ],
             )
         yield None
-    for row_number in sorted([*roots["message"], *roots["chunk"]]):
-        if row_number in roots["chunk"]:
-            chunk = Row.FromString(roots["chunk"][row_number]).chunk
-            if mailbox := mailboxes.get(chunk.mailbox):
-                copy = SavedCopy(mailbox=mailbox.name, is_shared=mailbox.is_shared, qos=1)
-                yield SavedPiece(chunk=chunk, number=row_number, copies=[copy], hub=hub)
+    for row_number in sorted([*rows_by_kind["message"], *rows_by_kind["chunk"]]):
+        if row_number in rows_by_kind["chunk"]:
+            chunk = Row.FromString(rows_by_kind["chunk"][row_number]).chunk
+            if mailbox := mailboxes_by_row_number.get(chunk.mailbox):
+                saved_copy = SavedCopy(mailbox=mailbox.name, is_shared=mailbox.is_shared, qos=1)
+                yield SavedPiece(chunk=chunk, number=row_number, copies=[saved_copy], hub=hub)
             continue
         message_piece = SavedPiece(
-            message=Row.FromString(roots["message"][row_number]).message, number=row_number
+            message=Row.FromString(rows_by_kind["message"][row_number]).message, number=row_number
         )
-        yield from _backup_pieces_of_message(message_piece, children[row_number], mailboxes)
+        yield from _backup_pieces_of_message(
+            message_piece, child_rows_by_parent[row_number], mailboxes_by_row_number
+        )
 
 
 def _backup_pieces_of_message(
-    message_piece: SavedPiece, holders: list[bytes], mailboxes: _Mailboxes
+    message_piece: SavedPiece, child_rows: list[bytes], mailboxes_by_row_number: _Mailboxes
 ) -> Iterator[SavedPiece | None]:
-    for row in map(Row.FromString, holders):
+    for row in map(Row.FromString, child_rows):
         if len(message_piece.copies) == COPIES_PER_PIECE:
             yield message_piece
             message_piece = SavedPiece(message=message_piece.message, number=message_piece.number)
         # A message that a guest or a session without persistence has taken from a group returns there.
-        copy = row.copy
-        mailbox = mailboxes.get(copy.mailbox) or mailboxes.get(copy.origin)
+        copy_row = row.copy
+        mailbox = mailboxes_by_row_number.get(copy_row.mailbox) or mailboxes_by_row_number.get(
+            copy_row.origin
+        )
         if row.HasField("retained"):
             message_piece.retained.CopyFrom(row.retained)
-        elif mailbox and not copy.is_released:
+        elif mailbox and not copy_row.is_released:
             saved_copy = message_piece.copies.add(
-                mailbox=mailbox.name, is_shared=mailbox.is_shared, identifiers=copy.identifiers
+                mailbox=mailbox.name, is_shared=mailbox.is_shared, identifiers=copy_row.identifiers
             )
-            saved_copy.qos = copy.qos
-            saved_copy.retain = copy.retain
+            saved_copy.qos = copy_row.qos
+            saved_copy.retain = copy_row.retain
         yield None
     yield message_piece if message_piece.copies or message_piece.HasField("retained") else None
 
@@ -178,8 +197,8 @@ def divide_among_hubs(
         return CENTRAL_HUB if copy.is_shared else directory.home_hub_of(*copy.mailbox)
 
     for backup_piece in pieces:
-        for part in (backup_piece, *backup_piece.backlog):
-            _validate_backup_piece(part)
+        for checked_piece in (backup_piece, *backup_piece.backlog):
+            _validate_backup_piece(checked_piece)
         if backup_piece.HasField("session"):
             home_hub = directory.home_hub_of(*_session_name(backup_piece.session))
             session = deepcopy(backup_piece.session)
@@ -221,8 +240,8 @@ async def restore_backup_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     Also wait until every node routes messages to the restored subscriptions.
     """
     for piece in pieces:  # An older node has not checked them.
-        for part in (piece, *piece.backlog):
-            _validate_backup_piece(part)
+        for checked_piece in (piece, *piece.backlog):
+            _validate_backup_piece(checked_piece)
     await hub.spiller.apply_back_pressure()
     if refusal := await hub.run_in_round(_restore_all_pieces(hub.state, pieces), confirms=True):
         raise refusal
@@ -301,7 +320,7 @@ def _restore_session(state: HubState, session_piece: SavedPiece) -> HubWork[None
     if state.find_session(saved_session):
         return
     if not (
-        state.session_shares.may_take(user)
+        state.session_limit.may_take(user)
         and subscriptions.shares.may_take(user, len(session_piece.subscriptions))
     ):
         error_message = (
@@ -395,11 +414,11 @@ def _restored_copy(
     )
 
 
-def _find_mailbox(state: HubState, copy: SavedCopy) -> HubSession | SharedSubscription | None:
+def _find_mailbox(state: HubState, saved_copy: SavedCopy) -> HubSession | SharedSubscription | None:
     mailbox: HubSession | SharedSubscription | None
-    if copy.is_shared:
-        mailbox = state.subscriptions.shared.get(tuple(copy.mailbox))
+    if saved_copy.is_shared:
+        mailbox = state.subscriptions.shared.get(tuple(saved_copy.mailbox))
     else:
-        vhost, user, client_id = copy.mailbox
+        vhost, user, client_id = saved_copy.mailbox
         mailbox = state.by_vhost.get(vhost, {}).get((user, client_id))
     return mailbox

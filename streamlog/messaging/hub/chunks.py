@@ -1,10 +1,11 @@
-"""Moves waiting MQTT deliveries between memory and chunks. `spill` does the I/O (ADR 75).
+"""Moves waiting MQTT deliveries between memory and disk. The module `spill` does the I/O (ADR 75).
 
-A *copy* is one message in one mailbox. A *chunk* stands for consecutive copies whose messages are on
-disk.
+A *copy* is the pending delivery of one message to one subscriber's mailbox. A *chunk* replaces
+consecutive copies whose messages are on disk, in the topic `__mailboxes`.
 
-Invariant: `__mailboxes` is trimmed only below `first_usable_offset`, and no chunk refers to a lower offset.
-Invariant: a copy that leaves a chunk has its former number, so its mailbox keeps its order.
+Invariant: `__mailboxes` is trimmed only below `first_usable_offset`, and no chunk refers to a lower
+offset.
+Invariant: a copy read back from disk keeps its former number, so its mailbox stays in order.
 """
 
 from __future__ import annotations
@@ -37,9 +38,15 @@ CHUNK_COPIES_MAX: Final = 1_000
 CHUNK_BYTES_MAX: Final = 1 << 20
 STEP_COPIES: Final = 5_000
 STEP_BYTES: Final = 4 << 20
-"""The approximate size that one step writes, reads or moves. STEP_COPIES limits its count."""
-LOW_MEMORY_COPIES_MAX: Final = 8
-"""While memory is scarce, a subscriber gets only this many copies from the disk at a time."""
+"""About how many bytes of MQTT messages are written to disk, read back or rewritten at a time.
+
+STEP_COPIES limits the number of their deliveries in the same way.
+"""
+LOW_MEMORY_READ_DELIVERIES_MAX: Final = 8
+"""The most waiting deliveries that are read back from disk at a time for one MQTT subscriber.
+
+This limit applies only while the mailboxes use more than half of their memory.
+"""
 RECORD_OVERHEAD_BYTES: Final = 32
 """The approximate disk space that a record takes in addition to its message."""
 
@@ -76,17 +83,19 @@ class ChunkPacker:
         """
         taken_mailboxes = list[Mailbox]()
         messages = dict[HubMessage, None]()
-        copy_count = 0
+        delivery_count = 0
         size_bytes = 0
         while remaining_mailboxes:
             taken_mailboxes.append(remaining_mailboxes.popleft())
             for run in self._packable_runs(taken_mailboxes[-1]):
-                for copy in run:
+                for delivery in run:
                     if (
-                        message := copy.message
+                        message := delivery.message
                     ).offset < self.first_usable_offset and message not in messages:
                         messages[message], size_bytes = None, size_bytes + len(message.record)
-                    if (copy_count := copy_count + 1) >= STEP_COPIES or size_bytes >= STEP_BYTES:
+                    if (
+                        delivery_count := delivery_count + 1
+                    ) >= STEP_COPIES or size_bytes >= STEP_BYTES:
                         remaining_mailboxes.append(taken_mailboxes[-1])
                         return taken_mailboxes, list(messages)
             yield
@@ -99,11 +108,11 @@ class ChunkPacker:
                 written_copies = list(
                     takewhile(lambda copy: copy.message.offset >= self.first_usable_offset, run)
                 )
-                is_last = next(reversed(mailbox.waiting.values())) is run[-1]
+                is_run_at_backlog_end = next(reversed(mailbox.waiting.values())) is run[-1]
                 # Copies between two chunks would not be found again.
                 for chunk_copies in (
                     _split_into_chunks(written_copies)
-                    if is_last or len(written_copies) == len(run)
+                    if is_run_at_backlog_end or len(written_copies) == len(run)
                     else ()
                 ):
                     yield from self._pack_into_chunk(mailbox, chunk_copies)
@@ -115,31 +124,35 @@ class ChunkPacker:
         There are at most two: the deliveries before the mailbox's first on-disk chunk, and those after
         its last.
         """
-        rows = mailbox.waiting.values()
-        is_served = not (
+        waiting_rows = mailbox.waiting.values()
+        is_online_with_spare_memory = not (
             self._is_memory_scarce or (isinstance(mailbox, HubSession) and not mailbox.member)
         )
-        if is_served and mailbox.size_bytes < 2 * CHUNK_BYTES_MAX:
+        if is_online_with_spare_memory and mailbox.size_bytes < 2 * CHUNK_BYTES_MAX:
             return []
-        trailing_run = cast(list[MailboxCopy], list(takewhile(_is_unsent, reversed(rows)))[::-1])
-        unsent_rows = dropwhile(lambda row: isinstance(row, MailboxCopy) and row.packet_id, rows)
+        trailing_run = cast(
+            list[MailboxCopy], list(takewhile(_is_unsent, reversed(waiting_rows)))[::-1]
+        )
+        unsent_rows = dropwhile(
+            lambda row: isinstance(row, MailboxCopy) and row.packet_id, waiting_rows
+        )
         leading_run = (
             []
-            if is_served
+            if is_online_with_spare_memory
             else takewhile(lambda row: _is_unsent(row) and row not in trailing_run[:1], unsent_rows)
         )
         return [run for run in (cast(list[MailboxCopy], list(leading_run)), trailing_run) if run]
 
-    def _pack_into_chunk(self, mailbox: Mailbox, copies: list[MailboxCopy]) -> HubWork[None]:
+    def _pack_into_chunk(self, mailbox: Mailbox, deliveries: list[MailboxCopy]) -> HubWork[None]:
         entries = list[ChunkEntry]()
         size_bytes = 0
         disk_bytes = 0
-        expiry_times_ms = [copy.message.expires_at_ms for copy in copies]
-        earlier_chunks = self._small_chunks_before(copies)
-        for copy in copies:
-            message = copy.message
-            options = (copy.qos, copy.retain, copy.identifiers)
-            entries.append(ChunkEntry(copy.number, message.number, message.offset, options))
+        expiry_times_ms = [delivery.message.expires_at_ms for delivery in deliveries]
+        earlier_chunks = self._small_chunks_before(deliveries)
+        for delivery in deliveries:
+            message = delivery.message
+            options = (delivery.qos, delivery.retain, delivery.identifiers)
+            entries.append(ChunkEntry(delivery.number, message.number, message.offset, options))
             size_bytes += len(message.record)
             disk_bytes += (
                 0 if message.is_counted_on_disk else len(message.record) + RECORD_OVERHEAD_BYTES
@@ -150,32 +163,32 @@ class ChunkPacker:
             size_bytes = size_bytes + chunk.size_bytes
             disk_bytes = disk_bytes + chunk.disk_bytes
             expiry_times_ms.append(chunk.expires_at_ms)
-        for row in list[MailboxCopy | MailboxChunk]([*earlier_chunks, *copies]):
+        for row in list[MailboxCopy | MailboxChunk]([*earlier_chunks, *deliveries]):
             self._mailboxes.delete(row, keeps_place=row.number == entries[0].copy)
             yield
         expires_at_ms = max(expiry_times_ms) if all(expiry_times_ms) else 0
         self._add_chunk(mailbox, entries, size_bytes, disk_bytes, expires_at_ms)
 
-    def _small_chunks_before(self, copies: list[MailboxCopy]) -> list[MailboxChunk]:
+    def _small_chunks_before(self, deliveries: list[MailboxCopy]) -> list[MailboxChunk]:
         """Return the small on-disk chunks that directly precede these deliveries, newest first.
 
         The caller merges them with the deliveries into one chunk. Each merge at least doubles a chunk,
         so that a delivery is seldom encoded again.
         """
-        rows = reversed(copies[0].mailbox.waiting.values())
+        rows = reversed(deliveries[0].mailbox.waiting.values())
         small_chunks = list[MailboxChunk]()
-        copy_count = len(copies)
-        size_bytes = sum([len(copy.message.record) for copy in copies])
-        for row in islice(rows, copy_count - 1, None) if next(rows) is copies[-1] else ():
+        delivery_count = len(deliveries)
+        size_bytes = sum([len(copy.message.record) for copy in deliveries])
+        for row in islice(rows, delivery_count - 1, None) if next(rows) is deliveries[-1] else ():
             if (
                 not isinstance(row, MailboxChunk)
-                or row.count > copy_count
+                or row.count > delivery_count
                 or row in self._mailboxes.chunks_to_read
             ):
                 break
-            copy_count = copy_count + row.count
+            delivery_count = delivery_count + row.count
             size_bytes = size_bytes + row.size_bytes
-            if copy_count > CHUNK_COPIES_MAX or size_bytes > CHUNK_BYTES_MAX:
+            if delivery_count > CHUNK_COPIES_MAX or size_bytes > CHUNK_BYTES_MAX:
                 break
             small_chunks.append(row)
         return small_chunks
@@ -189,10 +202,10 @@ class ChunkPacker:
         expires_at_ms: int,
     ) -> None:
         first_offset = min([entry.offset for entry in entries])
-        index = encode_index(entries)
+        encoded_index = encode_index(entries)
         chunk_fields = len(entries), size_bytes, disk_bytes, first_offset, expires_at_ms
         self._rows.save_with_number(
-            chunk := MailboxChunk(mailbox, index, *chunk_fields, number=entries[0].copy)
+            chunk := MailboxChunk(mailbox, encoded_index, *chunk_fields, number=entries[0].copy)
         )
         self._mailboxes.register_row(chunk)
 
@@ -208,7 +221,7 @@ class ChunkPacker:
         size_bytes = 0
         requested_chunks = self._mailboxes.chunks_to_read
         memory = self._memory
-        for chunk in list(islice(requested_chunks, STEP_COPIES // LOW_MEMORY_COPIES_MAX)):
+        for chunk in list(islice(requested_chunks, STEP_COPIES // LOW_MEMORY_READ_DELIVERIES_MAX)):
             if memory.used > memory.limit + CONNECTED_RESERVE_BYTES:
                 break
             if (
@@ -219,7 +232,7 @@ class ChunkPacker:
                 del requested_chunks[chunk]  # The session's next acknowledgement requests it again.
                 continue
             entries_by_chunk[chunk] = decode_index(chunk.index)[
-                : LOW_MEMORY_COPIES_MAX if self._is_memory_scarce else None
+                : LOW_MEMORY_READ_DELIVERIES_MAX if self._is_memory_scarce else None
             ]
             entry_count += len(entries_by_chunk[chunk])
             size_bytes += chunk.size_bytes * len(entries_by_chunk[chunk]) // chunk.count
@@ -263,17 +276,19 @@ class ChunkPacker:
             disk_bytes = chunk.disk_bytes * len(remaining_entries) // chunk.count
             self._add_chunk(mailbox, remaining_entries, size_bytes, disk_bytes, chunk.expires_at_ms)
             ordered_row_numbers.append(remaining_entries[0].copy)
-        for number in reversed(ordered_row_numbers):
-            mailbox.waiting.move_to_end(number, last=False)
+        for row_number in reversed(ordered_row_numbers):
+            mailbox.waiting.move_to_end(row_number, last=False)
         if lost_count:
             self._mailboxes.count_dropped(mailbox, lost_count)
 
     def _message_of_entry(self, entry: ChunkEntry, records: Records) -> HubMessage | None:
         if isinstance(existing_row := self._rows.by_number.get(entry.message), HubMessage):
             return existing_row
-        if (row := message_from_record(records.get(entry.offset), entry)) is None:
+        if (message_row := message_from_record(records.get(entry.offset), entry)) is None:
             return None
-        return HubMessage(row.record, row.expires_at_ms, offset=entry.offset, number=entry.message)
+        return HubMessage(
+            message_row.record, message_row.expires_at_ms, offset=entry.offset, number=entry.message
+        )
 
     # Freeing the disk.
 
@@ -301,24 +316,29 @@ class ChunkPacker:
         Do nothing if the chunk has been replaced or deleted meanwhile.
         """
         if self._rows.by_number.get(chunk.number) is chunk:
-            is_wanted = chunk in self._mailboxes.chunks_to_read
+            was_read_requested = chunk in self._mailboxes.chunks_to_read
             self._mailboxes.delete(chunk, keeps_place=True)
             self._add_chunk(
                 chunk.mailbox, entries, chunk.size_bytes, disk_bytes, chunk.expires_at_ms
             )
-            if is_wanted:
+            if was_read_requested:
                 self._mailboxes.chunks_to_read[
                     cast(MailboxChunk, self._rows.by_number[chunk.number])
                 ] = None
         yield
 
-    def first_needed_offset(self, end: int) -> int:
-        """Return the lowest offset of `__mailboxes` that a waiting delivery needs, but at most `end`."""
-        return min([end, *(int(offset) for offset, _ in self._mailboxes.chunks[:1])])
+    def first_needed_offset(self, end_offset: int) -> int:
+        """Return the lowest offset of `__mailboxes` that a waiting delivery needs, but at most `end_offset`."""
+        return min([end_offset, *(int(offset) for offset, _ in self._mailboxes.chunks[:1])])
 
-    def release_unneeded_records(self, end: int) -> HubWork[int]:
-        """Return the offset up to which `__mailboxes` may be trimmed, and never refer below it again."""
-        self.first_usable_offset = max(self.first_usable_offset, self.first_needed_offset(end))
+    def release_unneeded_records(self, end_offset: int) -> HubWork[int]:
+        """Return the offset up to which `__mailboxes` may be trimmed, which is at most `end_offset`.
+
+        That offset becomes `first_usable_offset`, so no new chunk will refer to a record below it.
+        """
+        self.first_usable_offset = max(
+            self.first_usable_offset, self.first_needed_offset(end_offset)
+        )
         yield
         return self.first_usable_offset
 
@@ -327,16 +347,16 @@ def _is_unsent(row: MailboxCopy | MailboxChunk) -> bool:
     return isinstance(row, MailboxCopy) and not row.packet_id
 
 
-def _split_into_chunks(copies: list[MailboxCopy]) -> Iterator[list[MailboxCopy]]:
+def _split_into_chunks(deliveries: list[MailboxCopy]) -> Iterator[list[MailboxCopy]]:
     """Split deliveries into lists that each fit the count and size limits of one on-disk chunk."""
-    part = list[MailboxCopy]()
+    chunk_deliveries = list[MailboxCopy]()
     size_bytes = 0
-    for copy in copies:
-        if len(part) == CHUNK_COPIES_MAX or size_bytes >= CHUNK_BYTES_MAX:
-            yield part
-            part = []
+    for delivery in deliveries:
+        if len(chunk_deliveries) == CHUNK_COPIES_MAX or size_bytes >= CHUNK_BYTES_MAX:
+            yield chunk_deliveries
+            chunk_deliveries = []
             size_bytes = 0
-        part.append(copy)
-        size_bytes += len(copy.message.record)
-    if part:
-        yield part
+        chunk_deliveries.append(delivery)
+        size_bytes += len(delivery.message.record)
+    if chunk_deliveries:
+        yield chunk_deliveries

@@ -1,4 +1,7 @@
-"""Keeps a transaction's messages at a hub until it ends, and its outcome until its node fetches it."""
+"""Lets a hub hold the messages of a client's transaction until the transaction commits or aborts.
+
+After a commit, the hub keeps the outcome until the client's node has fetched it.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ OUTCOME_KEPT_MS: Final = 3_600_000
 class HubTransactions:
     """Holds the messages that transactions publish through one hub, until each transaction ends.
 
-    Their memory counts against the same limit as that of `HubForwards`.
+    Their memory counts against the same limit as the hub's unfinished QoS 2 messages (`HubForwards`).
     """
 
     def __init__(
@@ -47,23 +50,23 @@ class HubTransactions:
         self.staged: dict[int, tuple[str, HubTransaction]] = {}
         """The transactional id and the messages of each producer id that waits for a marker."""
 
-    def register_row(self, row: HubTransaction) -> None:
+    def register_row(self, transaction: HubTransaction) -> None:
         """Add a saved transaction to the in-memory indexes, and charge its memory."""
-        if row.staged:
-            writer = (request := pb.StageRequest.FromString(row.staged)).writer
-            self.staged[writer.producer.producer_id] = writer.transactional_id, row
-            row.size_bytes += _size_bytes(pb.Commit.FromString(request.commit))
-        self._memory.take(row.user, row.size_bytes)
-        self._rows.set_timer(row, self._rows.now_ms + OUTCOME_KEPT_MS)
+        if transaction.staged:
+            writer = (request := pb.StageRequest.FromString(transaction.staged)).writer
+            self.staged[writer.producer.producer_id] = writer.transactional_id, transaction
+            transaction.size_bytes += _commit_memory_bytes(pb.Commit.FromString(request.commit))
+        self._memory.take(transaction.user, transaction.size_bytes)
+        self._rows.set_timer(transaction, self._rows.now_ms + OUTCOME_KEPT_MS)
 
     def delete(self, row: HubTransaction) -> None:
         """Forget a transaction, and free its memory. Messages that it has committed are still sent."""
         self._memory.release(row.user, row.size_bytes)
         self._rows.delete(row)
 
-    def _save_and_register(self, row: HubTransaction) -> None:
-        self._rows.save(row)
-        self.register_row(row)
+    def _save_and_register(self, transaction: HubTransaction) -> None:
+        self._rows.save(transaction)
+        self.register_row(transaction)
 
     def commit(self, vhost: str, user: str, request: pb.Commit) -> HubWork[int]:
         """Publish all messages of a transaction in one commit of the hub. Raises HUB_FULL.
@@ -71,9 +74,9 @@ class HubTransactions:
         Return the number with which `collect_outcome` reports whether all destinations stored them.
         """
         yield from self._check_room(vhost, user, request)
-        self._save_and_register(commit := HubTransaction(user))
-        yield from self._send_messages(commit, vhost, request)
-        return commit.number
+        self._save_and_register(transaction := HubTransaction(user))
+        yield from self._send_messages(transaction, vhost, request)
+        return transaction.number
 
     def stage(self, request: pb.StageRequest, serial: int) -> HubWork[int | StreamlogError]:
         """Store a transaction's messages without publishing them, until `end` commits or aborts it.
@@ -83,9 +86,9 @@ class HubTransactions:
         producer_id = request.writer.producer.producer_id
         if (
             producer_id in self.staged
-            and (staged_row := self.staged[producer_id][1]).serial == serial
+            and (staged_transaction := self.staged[producer_id][1]).serial == serial
         ):
-            return staged_row.number
+            return staged_transaction.number
         yield from self.end(producer_id, serial, commit=False)
         try:
             yield from self._check_room(
@@ -94,9 +97,11 @@ class HubTransactions:
         except StreamlogError as refusal:
             return refusal
         self._save_and_register(
-            row := HubTransaction(request.user, staged=request.SerializeToString(), serial=serial)
+            transaction := HubTransaction(
+                request.user, staged=request.SerializeToString(), serial=serial
+            )
         )
-        return row.number
+        return transaction.number
 
     def end(self, producer_id: int, serial: int, *, commit: bool) -> HubWork[None]:
         """Publish a producer's staged messages if their transaction has committed, or else drop them.
@@ -106,33 +111,35 @@ class HubTransactions:
         """
         if producer_id not in self.staged:
             return
-        _, row = self.staged[producer_id]
-        outcome = staged_outcome(row.serial, serial, commit=commit)
+        _, transaction = self.staged[producer_id]
+        outcome = staged_outcome(transaction.serial, serial, commit=commit)
         if outcome is StagedOutcome.PENDING:
             return
         del self.staged[producer_id]
         if outcome is StagedOutcome.ABORTED:
-            self.delete(row)
+            self.delete(transaction)
             return
-        request = pb.StageRequest.FromString(row.staged)
-        self._memory.release(row.user, row.size_bytes - ROW_OVERHEAD_BYTES)
-        row.staged = b""
-        row.size_bytes = ROW_OVERHEAD_BYTES
-        self._rows.save(row)
-        yield from self._send_messages(row, request.vhost, pb.Commit.FromString(request.commit))
+        request = pb.StageRequest.FromString(transaction.staged)
+        self._memory.release(transaction.user, transaction.size_bytes - ROW_OVERHEAD_BYTES)
+        transaction.staged = b""
+        transaction.size_bytes = ROW_OVERHEAD_BYTES
+        self._rows.save(transaction)
+        yield from self._send_messages(
+            transaction, request.vhost, pb.Commit.FromString(request.commit)
+        )
 
     def _check_room(self, vhost: str, user: str, request: pb.Commit) -> HubWork[None]:
         self._node.check_disk(self._rows.hub)
-        self._forwards.check_room(user, _size_bytes(request))
+        self._forwards.check_room(user, _commit_memory_bytes(request))
         destination_kinds = [label.partition(":")[0] for label in request.destinations]
         for message in request.messages if SUBSCRIBERS in destination_kinds else ():
             if destination_kinds.index(SUBSCRIBERS) in message.destinations:
                 yield from self._subscriptions.check_room(vhost, user, message.record)
 
     def _send_messages(
-        self, commit: HubTransaction, vhost: str, request: pb.Commit
+        self, transaction: HubTransaction, vhost: str, request: pb.Commit
     ) -> HubWork[None]:
-        user = commit.user
+        user = transaction.user
         destinations = [
             CatalogBinding.from_destination_label(vhost, label) for label in request.destinations
         ]
@@ -147,7 +154,7 @@ class HubTransactions:
                             destination.destination,
                             user,
                             message,
-                            commit.number,
+                            transaction.number,
                         )
                     )
                 else:  # Only a retained message could still be refused, and a commit has none.
@@ -156,23 +163,25 @@ class HubTransactions:
                     )
                 yield
 
-    def collect_outcome(self, number: int) -> None:
+    def collect_outcome(self, transaction_number: int) -> None:
         """Forget a finished transaction, and raise the error of any destination that refused a message.
 
         Raise a retriable error instead while the transaction's messages are still being stored.
         """
-        if not isinstance(commit := self._rows.by_number.get(number), HubTransaction):
+        if not isinstance(
+            transaction := self._rows.by_number.get(transaction_number), HubTransaction
+        ):
             raise StreamlogError(
                 Reason.INVALID_REQUEST, "the outcome of the commit is no longer known"
             )
-        if commit.forwards or commit.staged:
+        if transaction.forwards or transaction.staged:
             raise leader_unavailable_error("the messages of the transaction are being stored")
-        self.delete(commit)
-        if commit.refusal:
-            raise from_proto(Error.FromString(commit.refusal))
+        self.delete(transaction)
+        if transaction.refusal:
+            raise from_proto(Error.FromString(transaction.refusal))
 
 
-def _size_bytes(commit: pb.Commit) -> int:
+def _commit_memory_bytes(commit: pb.Commit) -> int:
     return sum(
         [
             len(message.destinations) * (len(message.record) + ROW_OVERHEAD_BYTES)

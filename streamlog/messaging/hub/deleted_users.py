@@ -104,7 +104,7 @@ class DeletedUserCleaner:
     async def _find_deleted_owners(self, hub: Hub) -> None:
         """Schedule the cleanup of each user that owns something at a hub, but no longer exists."""
         owners = {
-            *hub.state.session_shares.holdings(),
+            *hub.state.session_limit.holdings(),
             *(queue.owner for queue in self._owned_queues(hub)),
         }
         unknown_owners = owners - self._view.policy.users.keys()
@@ -124,7 +124,7 @@ class DeletedUserCleaner:
             hub for hub in self._hub_runner.hubs.values() if users and hub.is_user_metadata_current
         ]:
             user_names = {*users}
-            session_owners = hub.state.session_shares.holdings()
+            session_owners = hub.state.session_limit.holdings()
             hub.deleted_users |= {user: None for user in users if user in session_owners}
             self._orphaned_queues |= {
                 queue: None for queue in self._owned_queues(hub) if queue.owner in user_names

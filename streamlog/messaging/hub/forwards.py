@@ -1,7 +1,9 @@
 """Publishes QoS 2 messages, retained messages and wills exactly once, to hubs, topics and queues.
 
-One commit stores a message's receipt, its copies, and a *forward* for each other destination. The
-forwards of a destination are sent in batches, each with a *stamp* that identifies a repetition.
+One commit of the hub stores three things for a message: a *receipt* with its packet id, its
+deliveries to this hub's subscribers, and a *forward* for each other destination that has yet to
+store it. The forwards to one destination are sent in batches. Each batch has a *stamp*, by which
+the destination recognizes a duplicate.
 
 A retained message goes to the central hub first, and only then to the other hubs. Until it has
 arrived there, its publisher's later messages take the same route, so that they keep their order.
@@ -46,9 +48,15 @@ from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.error_pb2 import Error
 
 FORWARDS_BYTES_MAX: Final = 64 << 20
-"""The memory limit of one hub's forwards, QoS 2 receipts and transactions together."""
+"""One hub's memory limit for unforwarded messages, received QoS 2 packet ids and transactions.
+
+The three share this limit.
+"""
 REFUSED_RECEIPT_KEPT_MS: Final = 300_000
-"""How long the receipt of a refused message is kept, because its client will not release it."""
+"""How long a hub remembers the packet id of a QoS 2 message that a destination has refused.
+
+The record must expire by itself, because the client will not send a PUBREL for that message.
+"""
 
 
 class HubForwards:
@@ -103,30 +111,36 @@ class HubForwards:
         if receipt := self._find_receipt(row.receipt):
             receipt.forwards += 1
 
-    def publish_exactly_once(self, session: HubSession, accept: pb.Accept) -> HubWork[None]:
+    def publish_exactly_once(self, session: HubSession, accept_request: pb.Accept) -> HubWork[None]:
         """Publish a QoS 2 message, unless its packet id shows it to be a duplicate. Raises HUB_FULL.
 
         After a refusal, a client may repeat the message, or use the packet id for another message. A
         repeated message goes only to the destinations that have refused it.
         """
-        receipt = session.qos2_receipts.get(accept.packet_id)
-        checksum = zlib.crc32(accept.record)
+        receipt = session.qos2_receipts.get(accept_request.packet_id)
+        checksum = zlib.crc32(accept_request.record)
         if receipt is None or (receipt.refused and not receipt.forwards):
             self._node.check_disk(self._rows.hub)
-            self.check_room(session.user, len(accept.record))
-            retry_labels = receipt.refused if receipt and receipt.checksum == checksum else ()
+            self.check_room(session.user, len(accept_request.record))
+            refused_destination_labels = (
+                receipt.refused if receipt and receipt.checksum == checksum else ()
+            )
             if receipt:
                 self.delete_receipt(receipt)
-            self.save_and_register(receipt := Qos2Receipt(session, accept.packet_id, checksum))
-            yield from self.publish(session, accept.record, receipt, retry_labels)
-        receipt.token = accept.token
+            self.save_and_register(
+                receipt := Qos2Receipt(session, accept_request.packet_id, checksum)
+            )
+            yield from self.publish(
+                session, accept_request.record, receipt, refused_destination_labels
+            )
+        receipt.token = accept_request.token
         self._notify_publisher_if_stored(receipt)
 
-    def delete_receipt(self, row: Qos2Receipt) -> None:
+    def delete_receipt(self, receipt: Qos2Receipt) -> None:
         """Forget the packet id of a received QoS 2 message. The message is still forwarded."""
-        del row.session.qos2_receipts[row.packet_id]
-        self.memory.release(row.session.user, ROW_OVERHEAD_BYTES)
-        self._rows.delete(row)
+        del receipt.session.qos2_receipts[receipt.packet_id]
+        self.memory.release(receipt.session.user, ROW_OVERHEAD_BYTES)
+        self._rows.delete(receipt)
 
     def save_and_register(self, row: Qos2Receipt | PendingForward) -> None:
         """Store a new `Qos2Receipt` or `PendingForward`, and add it to the in-memory indexes."""
@@ -201,7 +215,7 @@ class HubForwards:
         return hub_routes
 
     def _deliver_or_forward(
-        self, destination: CatalogBinding, user: str, message: HubMessage, receipt: int
+        self, destination: CatalogBinding, user: str, message: HubMessage, receipt_number: int
     ) -> HubWork[None]:
         """Deliver a message to this hub's subscribers, or queue it for another destination.
 
@@ -215,26 +229,26 @@ class HubForwards:
                     destination.destination,
                     user,
                     message,
-                    receipt,
+                    receipt_number,
                 )
             )
             return
-        position = (
+        central_position = (
             self._rows.position + 1 if destination.kind == RETAINED else message.central_position
         )
         yield from self._subscriptions.publish(
             destination.vhost,
             user,
             message.record,
-            "refuse" if receipt else "drop",
-            position=position,
+            "refuse" if receipt_number else "drop",
+            position=central_position,
         )
         if destination.kind == RETAINED:
-            message.central_position = position
-            yield from self._send_to_other_hubs(destination.vhost, user, message, receipt)
+            message.central_position = central_position
+            yield from self._send_to_other_hubs(destination.vhost, user, message, receipt_number)
 
     def _send_to_other_hubs(
-        self, vhost: str, user: str, message: HubMessage, receipt: int
+        self, vhost: str, user: str, message: HubMessage, receipt_number: int
     ) -> HubWork[None]:
         """Pass a message that the central hub now has on to the other hubs with subscribers for it."""
         routes = self._subscriptions.matching_routes(
@@ -243,17 +257,17 @@ class HubForwards:
         for hub in sorted({*map(hub_of_destination, routes)} - {CENTRAL_HUB}):
             try:
                 yield from self._deliver_or_forward(
-                    subscribers_binding(hub, vhost), user, message, receipt
+                    subscribers_binding(hub, vhost), user, message, receipt_number
                 )
             except StreamlogError as error:
                 self._record_refusal(
-                    subscribers_binding(hub, vhost), self._find_receipt(receipt), error
+                    subscribers_binding(hub, vhost), self._find_receipt(receipt_number), error
                 )
 
-    def _find_receipt(self, number: int) -> Qos2Receipt | HubTransaction | None:
+    def _find_receipt(self, row_number: int) -> Qos2Receipt | HubTransaction | None:
         return (
             row
-            if isinstance(row := self._rows.by_number.get(number), Qos2Receipt | HubTransaction)
+            if isinstance(row := self._rows.by_number.get(row_number), Qos2Receipt | HubTransaction)
             else None
         )
 
@@ -294,33 +308,39 @@ class HubForwards:
         return batch
 
     def finish_batch(
-        self, destination: CatalogBinding, count: int, refusals: Refusals, position: int = 0
+        self,
+        destination: CatalogBinding,
+        answered_count: int,
+        refusals: Refusals,
+        central_position: int = 0,
     ) -> HubWork[bool]:
-        """Remove the first `count` messages that waited for a destination, which has now answered.
+        """Remove the first `answered_count` messages that waited for a destination, which has now answered.
 
         Record the destination's refusals, and return whether more messages wait for it.
         """
-        for index in range(count):
+        for index in range(answered_count):
             receipt = self._find_receipt(
-                (row := self.by_destination[destination].popleft()).receipt
+                (forward := self.by_destination[destination].popleft()).receipt
             )
             if index in refusals:
                 self._record_refusal(
-                    CatalogBinding(row.vhost, "", row.kind, row.destination),
+                    CatalogBinding(forward.vhost, "", forward.kind, forward.destination),
                     receipt,
                     refusals[index],
                 )
-            elif row.kind == RETAINED:
-                row.message.central_position = position
-                yield from self._send_to_other_hubs(row.vhost, row.user, row.message, row.receipt)
-            if row.kind == RETAINED:
+            elif forward.kind == RETAINED:
+                forward.message.central_position = central_position
+                yield from self._send_to_other_hubs(
+                    forward.vhost, forward.user, forward.message, forward.receipt
+                )
+            if forward.kind == RETAINED:
                 self._retained_in_flight[
-                    retained_key := (row.vhost, row.user, row.destination)
+                    retained_key := (forward.vhost, forward.user, forward.destination)
                 ] -= 1
                 if not self._retained_in_flight[retained_key]:
                     del self._retained_in_flight[retained_key]
-            self._rows.delete(row)
-            self.memory.release(row.user, row.message.size_bytes)
+            self._rows.delete(forward)
+            self.memory.release(forward.user, forward.message.size_bytes)
             if receipt:
                 receipt.forwards -= 1
             if isinstance(receipt, Qos2Receipt):

@@ -1,8 +1,9 @@
-"""Ends the guests at the central hub whose sessions have ended at their homes.
+"""Ends the guest sessions at the central hub whose main MQTT sessions have ended.
 
-A guest of a persistent session does not expire by itself, so it can never end too early. The central
-hub asks the home hub about each guest without a connection, which covers every way in which a session
-can end.
+A guest session holds the shared subscriptions of a client whose main session is at another hub. The
+guest of a persistent session does not expire by itself, so it can never end too early. Instead, the
+central hub asks the main session's hub about each guest that has no connection. That covers every
+way in which a session can end.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Lists and deletes the hubs' sessions and retained messages for operators.
 
-A listing reads the hub's memory outside its rounds, so it may show a change that is not committed
-yet. Each entry comes with its sort key, after which a later call can continue.
+A listing reads the hub's memory directly, so it may show a change that is not committed yet. Each
+entry comes with its sort key, after which a later call can continue.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ ListingKey = tuple[str, ...]
 def hub_limits(state: HubState) -> dict[str, SharedLimit]:
     """Return the usage and limit of a hub's sessions, subscriptions and memory, by their metric names."""
     return {
-        "sessions": state.session_shares,
+        "sessions": state.session_limit,
         "subscriptions": state.subscriptions.shares,
         "waiting_bytes": state.mailboxes.memory,
         "retained_bytes": state.retained.memory,
@@ -110,8 +110,8 @@ def listing_key_of(summary: pb.MqttSessionSummary) -> ListingKey:
     """Return the sort key of a session's summary, after which a listing can continue."""
     if summary.state != _SHARED:
         return _SESSIONS, summary.vhost, summary.user, summary.client_id
-    _, name, topic_filter = summary.client_id.split("/", 2)
-    return _SHARED, summary.vhost, pattern_of_filter(topic_filter), name
+    _, share_name, topic_filter = summary.client_id.split("/", 2)
+    return _SHARED, summary.vhost, pattern_of_filter(topic_filter), share_name
 
 
 async def merge_session_pages(
@@ -169,48 +169,57 @@ async def _iterate_mailboxes(
 ) -> AsyncIterator[tuple[ListingKey, HubSession | SharedSubscription]]:
     for vhost in sorted(state.by_vhost):
         if (key_prefix := (_SESSIONS, vhost)) >= after_key[:2]:
-            start = after_key[2:] if key_prefix == after_key[:2] else ()
-            async for key, session in _iterate_between(state.by_vhost.get(vhost), start):
+            start_after_key = after_key[2:] if key_prefix == after_key[:2] else ()
+            async for key, session in _iterate_between(state.by_vhost.get(vhost), start_after_key):
                 yield (*key_prefix, *key), session
-    start = after_key[1:] if after_key[:1] == (_SHARED,) else ()
-    async for key, group in _iterate_between(state.subscriptions.shared, start):
-        yield (_SHARED, *key), group
+    start_after_key = after_key[1:] if after_key[:1] == (_SHARED,) else ()
+    async for key, shared_subscription in _iterate_between(
+        state.subscriptions.shared, start_after_key
+    ):
+        yield (_SHARED, *key), shared_subscription
 
 
 def _session_summary(
-    row: HubSession | SharedSubscription, name: str, topology: Topology
+    mailbox: HubSession | SharedSubscription, name: str, topology: Topology
 ) -> pb.MqttSessionSummary:
-    summary = pb.MqttSessionSummary(vhost=row.vhost, user=row.user, client_id=name, state=_SHARED)
-    summary.waiting, summary.size_bytes = row.count, row.size_bytes
-    summary.dropped = row.dropped
-    if isinstance(row, SharedSubscription):
+    summary = pb.MqttSessionSummary(
+        vhost=mailbox.vhost, user=mailbox.user, client_id=name, state=_SHARED
+    )
+    summary.waiting, summary.size_bytes = mailbox.count, mailbox.size_bytes
+    summary.dropped = mailbox.dropped
+    if isinstance(mailbox, SharedSubscription):
         return summary
-    summary.state, summary.in_flight = "connected" if row.member else "offline", len(row.in_flight)
+    summary.state, summary.in_flight = (
+        "connected" if mailbox.member else "offline",
+        len(mailbox.in_flight),
+    )
     summary.waiting -= summary.in_flight
     if isinstance(
-        member := topology.entries.get(entry_key(CatalogMember(row.member))), CatalogMember
+        member := topology.entries.get(entry_key(CatalogMember(mailbox.member))), CatalogMember
     ):
         summary.node_id = member.node
-    for subscription in row.subscriptions.values():
+    for subscription in mailbox.subscriptions.values():
         summary.subscriptions.add(
             topic_filter=_topic_filter_text(subscription.pattern, subscription.group),
             qos=subscription.qos,
         )
-    if row.expiry_s != NEVER_EXPIRES:
-        summary.expiry_ms = 1_000 * row.expiry_s
-        if not row.member:
-            summary.expires_at_ms = row.left_at_ms + summary.expiry_ms
-    if row.will:
-        summary.will_topic = topic_of_key(Record.FromString(row.will).key.decode(errors="replace"))
+    if mailbox.expiry_s != NEVER_EXPIRES:
+        summary.expiry_ms = 1_000 * mailbox.expiry_s
+        if not mailbox.member:
+            summary.expires_at_ms = mailbox.left_at_ms + summary.expiry_ms
+    if mailbox.will:
+        summary.will_topic = topic_of_key(
+            Record.FromString(mailbox.will).key.decode(errors="replace")
+        )
     return summary
 
 
-def _topic_filter_text(pattern: str, group: str) -> str:
-    return (f"$share/{group}/" if group else "") + filter_of_pattern(pattern)
+def _topic_filter_text(pattern: str, share_name: str) -> str:
+    return (f"$share/{share_name}/" if share_name else "") + filter_of_pattern(pattern)
 
 
 async def end_sessions(hub: Hub, sessions: list[HubSession], error: StreamlogError) -> int:
-    """End the given sessions that still exist, and return their number once that is committed."""
+    """End those of the MQTT sessions that still exist, and after the commit return how many were ended."""
 
     def end(session: HubSession) -> HubWork[bool]:
         if exists := session.number in hub.state.rows.by_number:
@@ -237,30 +246,36 @@ async def list_retained(
     state: HubState, vhost: str, pattern: str, after_key: ListingKey = ()
 ) -> AsyncIterator[tuple[ListingKey, HubRetainedMessage]]:
     """Yield a hub's retained messages that match a pattern. An empty `vhost` means all virtual hosts."""
-    indexes = state.retained.by_vhost
+    retained_by_vhost = state.retained.by_vhost
     prefix = ".".join(["", *takewhile(lambda word: word not in ("*", "#"), pattern.split("."))])
-    levels = tuple(filter_of_pattern(pattern).split("/"))
-    for name in [vhost] if vhost else sorted(indexes):
-        if (name,) >= after_key[:1]:
-            start = max((prefix, *after_key[1:2])) if (name,) == after_key[:1] else prefix
-            async for key, row in _iterate_between(indexes.get(name), start, f"{prefix}/"):
-                if covers(levels, tuple(topic_of_key(row.key).split("/"))):
-                    yield (name, key), row
+    filter_levels = tuple(filter_of_pattern(pattern).split("/"))
+    for vhost_name in [vhost] if vhost else sorted(retained_by_vhost):
+        if (vhost_name,) >= after_key[:1]:
+            start_after_key = (
+                max((prefix, *after_key[1:2])) if (vhost_name,) == after_key[:1] else prefix
+            )
+            async for key, retained_message in _iterate_between(
+                retained_by_vhost.get(vhost_name), start_after_key, f"{prefix}/"
+            ):
+                if covers(filter_levels, tuple(topic_of_key(retained_message.key).split("/"))):
+                    yield (vhost_name, key), retained_message
 
 
-def retained_summary(row: HubRetainedMessage, payload_bytes: int) -> pb.RetainedMessageSummary:
+def retained_summary(
+    retained_message: HubRetainedMessage, payload_bytes: int
+) -> pb.RetainedMessageSummary:
     """Describe a retained message for an operator, with the first `payload_bytes` of its payload."""
-    body = (record := Record.FromString(row.message.record)).value
+    body = (record := Record.FromString(retained_message.message.record)).value
     return pb.RetainedMessageSummary(
-        vhost=row.vhost,
-        topic=topic_of_key(row.key),
-        qos=row.qos,
+        vhost=retained_message.vhost,
+        topic=topic_of_key(retained_message.key),
+        qos=retained_message.qos,
         size_bytes=len(body),
         payload=body[:payload_bytes],
         client_id=Envelope.from_record(record)
         .properties.get("client_id", "")
         .encode(errors="replace"),
-        expires_at_ms=row.message.expires_at_ms or None,
+        expires_at_ms=retained_message.message.expires_at_ms or None,
     )
 
 
@@ -268,9 +283,9 @@ async def delete_retained(hub: Hub, retained_messages: list[HubRetainedMessage])
     """Delete the given retained messages, unless they have been replaced meanwhile."""
 
     def delete(rows: list[HubRetainedMessage]) -> HubWork[None]:
-        for row in rows:
-            if row.number in hub.state.rows.by_number:
-                hub.state.retained.delete(row)
+        for retained_message in rows:
+            if retained_message.number in hub.state.rows.by_number:
+                hub.state.retained.delete(retained_message)
             yield
 
     for start in range(0, len(retained_messages), 10 * STEP_ENTRIES):

@@ -1,9 +1,10 @@
-"""Runs one hub in rounds, for as long as this node leads its partition.
+"""Runs one MQTT hub, for as long as this node leads the hub's partition.
 
-A round does the waiting work, commits the changed rows as one record, and then releases the answers
-and the notifications. Work that arrives meanwhile shares the next round.
+The hub works in rounds. A round applies the waiting operations in memory, commits the changed state
+as one record, and then sends the answers and the notifications. Operations that arrive meanwhile
+share the next round.
 
-Invariant: only the task of the rounds changes rows.
+Invariant: only the task that runs the rounds changes the hub's stored state, which is its rows.
 """
 
 from __future__ import annotations
@@ -50,11 +51,14 @@ STEPS_PER_YIELD: Final = 500
 """The event loop gets a turn after this many steps of work."""
 ROUND_STEPS: Final = 10_000
 ROUND_BYTES: Final = 1 << 20
-"""A round begins no further operation once it has changed this many bytes, or taken ROUND_STEPS."""
+"""The size of changes at which a hub stops applying further operations, and commits what it has.
+
+ROUND_STEPS limits the work before a commit in the same way.
+"""
 CLEANUP_INTERVAL_S: Final = 0.25
 POLL_S: Final = 2.0
 RETRY_S: Final = 0.1
-UNLOGGED_FAILURE_MS: Final = 1_000
+COMMIT_FAILURE_LOG_DELAY_MS: Final = 1_000
 """A commit may fail for this long without a log line, as it does when the leader changes."""
 LOG_EVERY_MS: Final = 60_000
 
@@ -95,17 +99,21 @@ class Hub:
         self._tasks = TaskOwner(log_failure)
         self._pending_work: deque[tuple[HubWork[Any], asyncio.Future[Any]]] = deque()
         self.changes = ChangeSignal()
-        self._steps = 0
+        self._round_step_count = 0
         self._has_ended = False
         self._services = node
         self.spiller = MailboxSpiller(self, log, partial(node.check_disk, self.number))
         self.forwarding_since_ms: dict[CatalogBinding, float] = {}
-        """When the current batch of forwards began, for each destination that has one."""
+        """The monotonic time since which each destination has been sent its current batch of messages.
+
+        A destination is a topic, a queue or another hub. It is listed only until it has answered.
+        """
         self.deleted_vhosts: dict[str, None] = {}
         self.deleted_users: dict[str, None] = {}
-        """The deleted users, whose data the next round removes first, even if they exist again.
+        """The deleted users whose sessions the hub removes before it applies any further operation.
 
-        `deleted_vhosts` does the same for virtual hosts.
+        It does so even if a user of the same name exists again. `deleted_vhosts` does the same for virtual
+        hosts.
         """
         self.ended_guests: dict[HubSession, None] = {}
         self.is_user_metadata_current = False
@@ -156,8 +164,8 @@ class Hub:
             raise leader_unavailable_error("the node has given up on this call")
         return send_queue.take_response()
 
-    def _check_node_registered(self, member: int) -> None:
-        if member not in HUB_MEMBER_IDS and not self._mirror.has_member(member):
+    def _check_node_registered(self, member_id: int) -> None:
+        if member_id not in HUB_MEMBER_IDS and not self._mirror.has_member(member_id):
             raise leader_unavailable_error("the node is not a member of the messaging catalog")
 
     def _check_running(self) -> None:
@@ -169,7 +177,10 @@ class Hub:
     async def run(
         self, background_tasks: Iterable[Callable[[Hub], Coroutine[Any, Any, None]]]
     ) -> None:
-        """Run rounds and background tasks until this is cancelled. The catalog must be current."""
+        """Apply and commit the hub's operations, and run its background tasks, until this is cancelled.
+
+        This node's copy of the messaging catalog must be up to date.
+        """
         self._reconcile_routes()
         self._tasks.start(self._sync_routes(), "routes of the hub")
         for task in self.spiller.background_tasks():
@@ -201,13 +212,15 @@ class Hub:
         results = list[object]()
         state.rows.now_ms = self._clock.wall_ms()
         state.must_commit = False
-        self._steps = 0
+        self._round_step_count = 0
         limits = self._services.mailbox_limits()
         state.mailboxes.limit_bytes, state.mailboxes.refuses_when_full, self.spiller.is_enabled = (
             limits
         )
         await self._run_steps(self._clean_up())
-        self._steps = state.rows.changed_bytes = 0  # The clients get their turn in any case.
+        self._round_step_count = state.rows.changed_bytes = (
+            0  # The clients get their turn in any case.
+        )
         while (
             len(results) < len(self._pending_work)
             and not self._is_round_full()
@@ -223,27 +236,27 @@ class Hub:
         self._resolve_work_futures(results)
         while state.forwards.new_destinations:
             destination = state.forwards.new_destinations.pop()
-            forward = (
+            forward_messages = (
                 self._forward_to_hub
                 if destination.kind == SUBSCRIBERS
                 else self._forward_to_destination
             )
-            self._tasks.start(forward(destination), "forwards of the hub")
+            self._tasks.start(forward_messages(destination), "forwards of the hub")
         self.changes.notify()
 
     def _is_round_full(self) -> bool:
-        return self._steps >= ROUND_STEPS or self.state.rows.changed_bytes >= ROUND_BYTES
+        return self._round_step_count >= ROUND_STEPS or self.state.rows.changed_bytes >= ROUND_BYTES
 
     async def _run_steps(self, work: HubWork[ResultT]) -> ResultT:
         """Run a generator of work to its end, letting the event loop run now and then."""
         try:
             while True:
                 next(work)
-                self._steps += 1
-                if not self._steps % STEPS_PER_YIELD:
+                self._round_step_count += 1
+                if not self._round_step_count % STEPS_PER_YIELD:
                     await asyncio.sleep(0)
-        except StopIteration as end:
-            result: ResultT = end.value
+        except StopIteration as stop_iteration:
+            result: ResultT = stop_iteration.value
             return result
 
     async def _commit_until_done(self, change: catalog_pb2.Change) -> None:
@@ -251,13 +264,13 @@ class Hub:
 
         An empty change only confirms that this node still leads the hub.
         """
-        log_at_ms = self._clock.monotonic_ms() + UNLOGGED_FAILURE_MS
+        next_log_ms = self._clock.monotonic_ms() + COMMIT_FAILURE_LOG_DELAY_MS
         while True:
             try:
                 is_accepted = await self._replica.execute(change)
             except (StreamlogError, ReplicationError) as error:
-                if (now_ms := self._clock.monotonic_ms()) >= log_at_ms:
-                    log_at_ms = now_ms + LOG_EVERY_MS
+                if (now_ms := self._clock.monotonic_ms()) >= next_log_ms:
+                    next_log_ms = now_ms + LOG_EVERY_MS
                     reason = error.message if isinstance(error, StreamlogError) else str(error)
                     _LOG.warning("hub_commit_failed", extra={"reason": reason})
             else:
@@ -303,12 +316,12 @@ class Hub:
         """
         topology = self._mirror.topology
         used_routes = self.state.subscriptions.by_route
-        keys = [
+        binding_entry_keys = [
             key
             for vhost in topology.vhosts
             for key in topology.dependent_keys(SUBSCRIBERS, vhost, "")
         ]
-        entries = map(topology.entries.get, keys)
+        entries = map(topology.entries.get, binding_entry_keys)
         hub_bindings = [
             entry
             for entry in entries
@@ -323,7 +336,7 @@ class Hub:
         }
 
     async def _sync_routes(self) -> None:
-        """Keep sending this hub's route changes to the catalog."""
+        """Keep declaring and deleting the catalog bindings that route messages to this hub's subscribers."""
         for stamp_sequence in count(step=2):
             await self.changes.wait_until(lambda: self._routes.has_pending_changes)
             try:

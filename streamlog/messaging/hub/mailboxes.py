@@ -32,12 +32,19 @@ from streamlog.model.shares import SharedLimit, available_to_user
 MEMORY_BYTES_MAX: Final = 128 << 20
 """The memory of all mailboxes together, in which a message for many mailboxes counts once."""
 CONNECTED_RESERVE_BYTES: Final = 64 << 20
-"""Memory beyond MEMORY_BYTES_MAX, for connected subscribers that hold less than IN_FLIGHT_BYTES_MAX."""
+"""The extra memory, beyond MEMORY_BYTES_MAX, that is reserved for subscribers that are keeping up.
+
+Those are the connected subscribers whose backlog is smaller than IN_FLIGHT_BYTES_MAX.
+"""
 IN_FLIGHT_MAX: Final = 1_000
 IN_FLIGHT_BYTES_MAX: Final = 2 << 20
 PACKET_ID_MAX: Final = 65_535
 GUEST_PACKET_IDS: Final = range(60_001, PACKET_ID_MAX + 1)
-"""The packet ids of a guest's deliveries. Its session at another hub uses the lower ones."""
+"""The MQTT packet ids that the central hub uses for a client whose main session is at another hub.
+
+The central hub sends such a client the messages of its shared subscriptions. The other hub uses the
+lower ids, so that the two never collide.
+"""
 
 
 class MailboxServices(Protocol):
@@ -49,7 +56,7 @@ class MailboxServices(Protocol):
     def on_messages_dropped(self, mailbox: Mailbox, count: int) -> None:
         """Count and log the messages that were dropped for a session or a shared subscription."""
 
-    def count_messages(self, outcome: str, messages: int) -> None:
+    def count_messages(self, outcome: str, message_count: int) -> None:
         """Add to the node's counter of the messages that had this outcome."""
 
 
@@ -64,29 +71,35 @@ class HubMailboxes:
         self.memory = SharedLimit(MEMORY_BYTES_MAX)
         self._packet_ids = range(1, GUEST_PACKET_IDS.start if rows.hub else PACKET_ID_MAX + 1)
         self.limit_bytes, self.refuses_when_full = 1 << 62, True
-        """The limit of one mailbox, and whether a full one refuses messages instead of dropping."""
-        self.non_empty: dict[Mailbox, None] = {}
+        """The size limit of one subscriber's backlog, and whether a full backlog refuses new messages.
+
+        If it does not refuse them, it drops them.
+        """
+        self.non_empty_mailboxes: dict[Mailbox, None] = {}
         self.chunks: SortedList[tuple[int, int]] = SortedList()
-        """The first offset and the number of each chunk."""
+        """The lowest offset in `__mailboxes` and the row number of each on-disk chunk, sorted by offset."""
         self.disk_bytes = 0
         self.chunks_to_read: dict[MailboxChunk, None] = {}
-        """The chunks whose messages could be sent if they were in memory."""
+        """The on-disk chunks of deliveries that must be read back, because their subscribers can take them.
+        """
 
     def is_nearly_full(self, mailbox: Mailbox) -> bool:
         """Return whether a subscriber's backlog has reached 80% of its size limit."""
         return 5 * mailbox.size_bytes >= 4 * self.limit_bytes
 
-    def check_room(self, copies: Iterable[MailboxCopy], *, may_drop: bool = True) -> None:
+    def check_room(self, deliveries: Iterable[MailboxCopy], *, may_drop: bool = True) -> None:
         """Raise HUB_FULL if a subscriber's backlog has no room for its new delivery of a message.
 
         Nothing is checked if the operator has chosen that full backlogs drop messages, unless
         `may_drop` is False.
         """
         needed_bytes = 0
-        for copy in copies if self.refuses_when_full or not may_drop else ():
-            if copy.qos:
-                needed_bytes += copy.size_bytes + (0 if needed_bytes else copy.message.size_bytes)
-                if error_message := self._why_full(copy.mailbox, needed_bytes):
+        for delivery in deliveries if self.refuses_when_full or not may_drop else ():
+            if delivery.qos:
+                needed_bytes += delivery.size_bytes + (
+                    0 if needed_bytes else delivery.message.size_bytes
+                )
+                if error_message := self._why_full(delivery.mailbox, needed_bytes):
                     raise StreamlogError(Reason.HUB_FULL, error_message, retry_after_ms=1_000)
 
     def put(self, copy: MailboxCopy, *, is_checked: bool = False) -> HubWork[None]:
@@ -101,9 +114,11 @@ class HubMailboxes:
             if isinstance(mailbox, HubSession):
                 self._send_qos0(mailbox, copy)
             elif isinstance(mailbox, SharedSubscription) and (
-                member := self._next_group_member(mailbox, _is_connected)
+                group_member := self._next_group_member(mailbox, _is_connected)
             ):
-                self._send_qos0(member.session, _delivery_for_group_member(member, copy))
+                self._send_qos0(
+                    group_member.session, _delivery_for_group_member(group_member, copy)
+                )
         elif (is_checked and self.refuses_when_full) or not self._why_full(
             mailbox, copy.size_bytes + (0 if message.copy_count else message.size_bytes)
         ):
@@ -112,13 +127,13 @@ class HubMailboxes:
             self.count_dropped(mailbox, 1)
         yield
 
-    def store_and_send(self, copy: MailboxCopy) -> HubWork[None]:
+    def store_and_send(self, delivery: MailboxCopy) -> HubWork[None]:
         """Add a QoS 1 or 2 delivery to its subscriber's backlog, ignoring the backlog's size limits.
 
         Then send the subscriber as many waiting messages as it has room for.
         """
-        self._save_and_register(copy)
-        yield from self.send_waiting(copy.mailbox)
+        self._save_and_register(delivery)
+        yield from self.send_waiting(delivery.mailbox)
 
     def count_dropped(self, mailbox: Mailbox, count: int) -> None:
         """Count messages that a subscriber will never get."""
@@ -140,15 +155,15 @@ class HubMailboxes:
             memory.limit, memory.used, memory.held_by(mailbox.user)
         ):
             return ""
-        is_away = isinstance(mailbox, HubSession) and not mailbox.member
-        is_current = not is_away and mailbox.size_bytes < IN_FLIGHT_BYTES_MAX
-        if is_current and memory.used + needed_bytes <= memory.limit + CONNECTED_RESERVE_BYTES:
+        is_offline = isinstance(mailbox, HubSession) and not mailbox.member
+        is_keeping_up = not is_offline and mailbox.size_bytes < IN_FLIGHT_BYTES_MAX
+        if is_keeping_up and memory.used + needed_bytes <= memory.limit + CONNECTED_RESERVE_BYTES:
             return ""
         return f"the messages of all subscribers have filled their {memory.limit:,} bytes of memory"
 
-    def _save_and_register(self, copy: MailboxCopy) -> None:
-        self._rows.save(copy)
-        self.register_row(copy)
+    def _save_and_register(self, delivery: MailboxCopy) -> None:
+        self._rows.save(delivery)
+        self.register_row(delivery)
 
     def register_row(self, row: MailboxCopy | MailboxChunk) -> None:
         """Add a stored delivery, or a chunk of on-disk deliveries, to its subscriber's backlog.
@@ -158,7 +173,7 @@ class HubMailboxes:
         """
         mailbox = row.mailbox
         mailbox.waiting[row.number] = row
-        self.non_empty[mailbox] = None
+        self.non_empty_mailboxes[mailbox] = None
         if isinstance(row, MailboxChunk):
             self.chunks.add((row.first_offset, row.number))
             self._add_chunk_to_totals(row)
@@ -196,24 +211,24 @@ class HubMailboxes:
         else:
             self._unregister_delivery(row)
         if not mailbox.count:
-            del self.non_empty[mailbox]
+            del self.non_empty_mailboxes[mailbox]
         self._rows.delete(row)
 
-    def _unregister_delivery(self, copy: MailboxCopy) -> None:
-        mailbox = copy.mailbox
-        message = copy.message
+    def _unregister_delivery(self, delivery: MailboxCopy) -> None:
+        mailbox = delivery.mailbox
+        message = delivery.message
         mailbox.count, mailbox.size_bytes = (
             mailbox.count - 1,
             mailbox.size_bytes - len(message.record),
         )
-        self.memory.release(mailbox.user, copy.size_bytes)
+        self.memory.release(mailbox.user, delivery.size_bytes)
         message.copy_count -= 1
         if not message.copy_count:
             self.memory.release(message.charged_user, message.size_bytes)
-        if copy.packet_id and isinstance(mailbox, HubSession):
-            del mailbox.by_packet_id[copy.packet_id]
-            if copy in mailbox.in_flight:
-                del mailbox.in_flight[copy]
+        if delivery.packet_id and isinstance(mailbox, HubSession):
+            del mailbox.by_packet_id[delivery.packet_id]
+            if delivery in mailbox.in_flight:
+                del mailbox.in_flight[delivery]
                 mailbox.in_flight_bytes -= message.size_bytes
 
     def _add_chunk_to_totals(self, chunk: MailboxChunk) -> None:
@@ -244,32 +259,34 @@ class HubMailboxes:
         subscription.
         """
         for row in list(mailbox.waiting.values()):
-            group = self._rows.by_number.get(row.origin) if isinstance(row, MailboxCopy) else None
-            if isinstance(row, MailboxCopy) and isinstance(group, SharedSubscription):
+            shared_subscription = (
+                self._rows.by_number.get(row.origin) if isinstance(row, MailboxCopy) else None
+            )
+            if isinstance(row, MailboxCopy) and isinstance(shared_subscription, SharedSubscription):
                 if row.qos == 1 or row.is_undelivered:
                     yield from self.store_and_send(
-                        MailboxCopy(group, row.message, row.qos, row.retain)
+                        MailboxCopy(shared_subscription, row.message, row.qos, row.retain)
                     )
                 elif not row.is_released:
-                    self.count_dropped(group, 1)
+                    self.count_dropped(shared_subscription, 1)
                 self.delete(row)
             else:
                 self.expire(row)
             yield
 
-    def mark_undelivered(self, session: HubSession, last_copy: int) -> None:
-        """Record that a session's in-flight deliveries above number `last_copy` missed the client.
+    def mark_undelivered(self, session: HubSession, last_delivery_number: int) -> None:
+        """Mark a session's in-flight deliveries with numbers above `last_delivery_number` as never having been sent.
 
-        The client's node had not passed them to the connection when that closed.
+        The client's node had not yet passed them to the connection when the connection closed.
         """
-        for copy, is_repeated in session.in_flight.items():
-            copy.is_undelivered = copy.number > last_copy and not is_repeated
+        for delivery, is_repeated in session.in_flight.items():
+            delivery.is_undelivered = delivery.number > last_delivery_number and not is_repeated
 
     def requeue_in_flight(self, session: HubSession) -> None:
         """Move a session's unacknowledged deliveries to the front of its backlog, to be sent again."""
-        for copy in reversed(session.in_flight):
-            session.waiting[copy.number] = copy
-            session.waiting.move_to_end(copy.number, last=False)
+        for delivery in reversed(session.in_flight):
+            session.waiting[delivery.number] = delivery
+            session.waiting.move_to_end(delivery.number, last=False)
         session.in_flight = {}
         session.in_flight_bytes = 0
 
@@ -282,16 +299,16 @@ class HubMailboxes:
                 while mailbox.waiting and (
                     member := self._next_group_member(mailbox, _is_idle_with_room)
                 ):
-                    if (copy := self._first_waiting_delivery(mailbox)) is None:
+                    if (delivery := self._first_waiting_delivery(mailbox)) is None:
                         break
-                    self._assign_to_group_member(copy, member)
+                    self._assign_to_group_member(delivery, member)
                     yield
                 mailbox.all_busy_at_ms = self._rows.now_ms
             return
         assert isinstance(mailbox, HubSession)
         while _has_in_flight_room(mailbox):
-            if mailbox.waiting and (copy := self._first_waiting_delivery(mailbox)):
-                self._send_delivery(mailbox, copy)
+            if mailbox.waiting and (delivery := self._first_waiting_delivery(mailbox)):
+                self._send_delivery(mailbox, delivery)
             elif mailbox.waiting or not (
                 mailbox.shared_subscriptions and self._take_from_shared_subscription(mailbox)
             ):
@@ -309,93 +326,105 @@ class HubMailboxes:
         return None
 
     def _take_from_shared_subscription(self, session: HubSession) -> bool:
-        for group, member in session.shared_subscriptions.items():
+        for shared_subscription, member in session.shared_subscriptions.items():
             if (
-                group.waiting
+                shared_subscription.waiting
                 and self._may_receive(member)
-                and (copy := self._first_waiting_delivery(group))
+                and (delivery := self._first_waiting_delivery(shared_subscription))
             ):
                 # The session's shared subscriptions take turns.
-                session.shared_subscriptions[group] = session.shared_subscriptions.pop(group)
-                self._assign_to_group_member(copy, member)
+                session.shared_subscriptions[shared_subscription] = (
+                    session.shared_subscriptions.pop(shared_subscription)
+                )
+                self._assign_to_group_member(delivery, member)
                 return True
         return False
 
     def _next_group_member(
-        self, group: SharedSubscription, suits: Callable[[HubSession], bool]
+        self, group: SharedSubscription, is_eligible: Callable[[HubSession], bool]
     ) -> HubSubscription | None:
         for _ in range(len(group.members)):
             group.members.move_to_end(member := next(iter(group.members)))
-            if suits(member.session) and self._may_receive(member):
+            if is_eligible(member.session) and self._may_receive(member):
                 return member
         return None
 
-    def _assign_to_group_member(self, group_copy: MailboxCopy, member: HubSubscription) -> None:
-        copy = _delivery_for_group_member(member, group_copy)
-        if copy.qos:
-            self._save_and_register(copy)
-            self._send_delivery(member.session, copy)
+    def _assign_to_group_member(self, group_delivery: MailboxCopy, member: HubSubscription) -> None:
+        member_delivery = _delivery_for_group_member(member, group_delivery)
+        if member_delivery.qos:
+            self._save_and_register(member_delivery)
+            self._send_delivery(member.session, member_delivery)
         else:
-            self._send_qos0(member.session, copy)
-        self.delete(group_copy)
+            self._send_qos0(member.session, member_delivery)
+        self.delete(group_delivery)
 
-    def _send_delivery(self, session: HubSession, copy: MailboxCopy) -> None:
+    def _send_delivery(self, session: HubSession, delivery: MailboxCopy) -> None:
         """Queue a QoS 1 or 2 delivery for the client's node, after giving it a packet id if needed."""
-        is_repeated = bool(copy.packet_id) and not copy.is_undelivered
-        copy.is_undelivered = False
-        if not copy.packet_id:
-            if 0 < copy.message.expires_at_ms < self._rows.now_ms:
-                self.expire(copy)
+        is_repeated = bool(delivery.packet_id) and not delivery.is_undelivered
+        delivery.is_undelivered = False
+        if not delivery.packet_id:
+            if 0 < delivery.message.expires_at_ms < self._rows.now_ms:
+                self.expire(delivery)
                 return
             # Starting at 1 again would often reuse an id that the client has just seen.
             last_packet_id = (
-                copy.number if session.last_packet_id is None else session.last_packet_id
+                delivery.number if session.last_packet_id is None else session.last_packet_id
             )
             packet_ids = (
                 GUEST_PACKET_IDS if session.guest_key and not self._rows.hub else self._packet_ids
             )
-            copy.packet_id = packet_ids[(last_packet_id + 1 - packet_ids.start) % len(packet_ids)]
-            while copy.packet_id in session.by_packet_id:
-                copy.packet_id = packet_ids[
-                    (copy.packet_id + 1 - packet_ids.start) % len(packet_ids)
+            delivery.packet_id = packet_ids[
+                (last_packet_id + 1 - packet_ids.start) % len(packet_ids)
+            ]
+            while delivery.packet_id in session.by_packet_id:
+                delivery.packet_id = packet_ids[
+                    (delivery.packet_id + 1 - packet_ids.start) % len(packet_ids)
                 ]
-            session.by_packet_id[copy.packet_id], session.last_packet_id = copy, copy.packet_id
-            self._rows.set_timer(copy, 0)  # A delivery that has begun does not expire.
-            self._rows.save(copy)
-        del session.waiting[copy.number]
-        session.in_flight[copy] = is_repeated
-        session.in_flight_bytes += copy.message.size_bytes
+            session.by_packet_id[delivery.packet_id], session.last_packet_id = (
+                delivery,
+                delivery.packet_id,
+            )
+            self._rows.set_timer(delivery, 0)  # A delivery that has begun does not expire.
+            self._rows.save(delivery)
+        del session.waiting[delivery.number]
+        session.in_flight[delivery] = is_repeated
+        session.in_flight_bytes += delivery.message.size_bytes
         self._send_queues[session.member].add(
-            None if copy.is_released else copy.message,
+            None if delivery.is_released else delivery.message,
             connection=session.connection,
-            copy=copy.number,
-            qos=copy.qos,
-            packet_id=copy.packet_id,
-            retain=copy.retain,
+            copy=delivery.number,
+            qos=delivery.qos,
+            packet_id=delivery.packet_id,
+            retain=delivery.retain,
             is_repeated=is_repeated,
-            identifiers=copy.identifiers,
+            identifiers=delivery.identifiers,
         )
 
-    def _send_qos0(self, session: HubSession, copy: MailboxCopy) -> None:
+    def _send_qos0(self, session: HubSession, delivery: MailboxCopy) -> None:
         if not session.member:
             return
         if (send_queue := self._send_queues[session.member]).has_room:
             connection = session.connection
             send_queue.add(
-                copy.message,
+                delivery.message,
                 connection=connection,
-                retain=copy.retain,
-                identifiers=copy.identifiers,
+                retain=delivery.retain,
+                identifiers=delivery.identifiers,
             )
         else:
             self._services.count_messages("skipped", 1)
 
 
-def _delivery_for_group_member(member: HubSubscription, copy: MailboxCopy) -> MailboxCopy:
-    qos = min(copy.qos, member.qos)
-    retain = copy.retain and member.retain_as_published
+def _delivery_for_group_member(member: HubSubscription, group_delivery: MailboxCopy) -> MailboxCopy:
+    qos = min(group_delivery.qos, member.qos)
+    retain = group_delivery.retain and member.retain_as_published
     return MailboxCopy(
-        member.session, copy.message, qos, retain, member.identifiers, copy.mailbox.number
+        member.session,
+        group_delivery.message,
+        qos,
+        retain,
+        member.identifiers,
+        group_delivery.mailbox.number,
     )
 
 
@@ -404,8 +433,12 @@ def _is_connected(session: HubSession) -> bool:
 
 
 def _has_in_flight_room(session: HubSession) -> bool:
-    is_below = len(session.in_flight) < min(session.receive_max, IN_FLIGHT_MAX)
-    return bool(session.member) and is_below and session.in_flight_bytes < IN_FLIGHT_BYTES_MAX
+    is_below_count_limit = len(session.in_flight) < min(session.receive_max, IN_FLIGHT_MAX)
+    return (
+        bool(session.member)
+        and is_below_count_limit
+        and session.in_flight_bytes < IN_FLIGHT_BYTES_MAX
+    )
 
 
 def _is_idle_with_room(session: HubSession) -> bool:

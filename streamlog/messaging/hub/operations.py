@@ -24,21 +24,21 @@ from streamlog.serving.error_mapping import to_proto
 
 
 def apply_batch(
-    state: HubState, request: pb.TellRequest, is_full: Callable[[], bool]
+    state: HubState, request: pb.TellRequest, is_commit_full: Callable[[], bool]
 ) -> HubWork[pb.TellResponse]:
     """Apply a batch of MQTT operations from a node or another hub, and return their results.
 
-    A repeated batch is not applied again, and gets the earlier response. Stop early if `is_full` says
+    A repeated batch is not applied again, and gets the earlier response. Stop early if `is_commit_full` says
     that the hub's next commit is large enough.
     """
     send_queue = state.send_queues[request.member]
     response = pb.TellResponse()
-    edits = state.rows.edit_count
-    if request.batch <= (sender := send_queue.last_applied_batch).batch:
-        return pb.TellResponse.FromString(sender.response)
+    edit_count_before = state.rows.edit_count
+    if request.batch <= (last_batch := send_queue.last_applied_batch).batch:
+        return pb.TellResponse.FromString(last_batch.response)
     if send_queue.is_hub:  # A hub repeats a batch without knowing whether an attempt was made.
-        state.rows.save(sender)
-        edits = -1
+        state.rows.save(last_batch)
+        edit_count_before = -1
         response.position = state.rows.position + 1
     for index, operation in enumerate(request.operations):
         try:
@@ -50,14 +50,14 @@ def apply_batch(
                 response.results.add(index=index, **result)
         response.taken += 1
         yield
-        if is_full():
+        if is_commit_full():
             break
-    sender.batch, sender.response = (
+    last_batch.batch, last_batch.response = (
         request.batch,
         response.SerializeToString(deterministic=True),
     )
-    if state.rows.edit_count != edits:
-        state.rows.save(sender)
+    if state.rows.edit_count != edit_count_before:
+        state.rows.save(last_batch)
     return response
 
 
@@ -136,12 +136,12 @@ def _apply_to_session(
     state: HubState, session: HubSession, action: str | None, operation: pb.Operation
 ) -> HubWork[dict[str, Any]]:
     match action:
-        case "finish" if copy := session.by_packet_id.get(operation.finish):
-            state.mailboxes.delete(copy)
+        case "finish" if delivery := session.by_packet_id.get(operation.finish):
+            state.mailboxes.delete(delivery)
             yield from state.mailboxes.send_waiting(session)
-        case "received" if copy := session.by_packet_id.get(operation.received):
-            copy.is_released = True
-            state.rows.save(copy)
+        case "received" if delivery := session.by_packet_id.get(operation.received):
+            delivery.is_released = True
+            state.rows.save(delivery)
             return {"existed": True}
         case "accept":
             yield from state.forwards.publish_exactly_once(session, operation.accept)

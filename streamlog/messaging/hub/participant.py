@@ -55,5 +55,10 @@ class HubParticipant:
         for hub in self._hub_runner.hubs.values():
             partition = self._hub_runner.directory.known_partition_of(hub.number)
             assert partition is not None
-            for producer_id, (name, row) in hub.state.transactions.staged.items():
-                yield StagedTransaction(partition, name, producer_id, row.serial)
+            for producer_id, (
+                transactional_id,
+                transaction,
+            ) in hub.state.transactions.staged.items():
+                yield StagedTransaction(
+                    partition, transactional_id, producer_id, transaction.serial
+                )

@@ -53,13 +53,13 @@ class RetainedMessages:
         self._rows.save(new)
         self.register_row(new)
 
-    def register_row(self, row: HubRetainedMessage) -> None:
+    def register_row(self, retained_message: HubRetainedMessage) -> None:
         """Add a saved retained message to the index, and charge its memory."""
-        if row.vhost not in self.by_vhost:
-            self.by_vhost[row.vhost] = SortedDict()
-        self.by_vhost[row.vhost][f".{row.key}."] = row
-        self.memory.take(row.user, row.message.size_bytes)
-        self._rows.set_timer(row, row.message.expires_at_ms)
+        if retained_message.vhost not in self.by_vhost:
+            self.by_vhost[retained_message.vhost] = SortedDict()
+        self.by_vhost[retained_message.vhost][f".{retained_message.key}."] = retained_message
+        self.memory.take(retained_message.user, retained_message.message.size_bytes)
+        self._rows.set_timer(retained_message, retained_message.message.expires_at_ms)
 
     def delete(self, row: HubRetainedMessage) -> None:
         """Delete a retained message."""
@@ -99,20 +99,25 @@ class RetainedMessages:
 
 
 def _match_below(
-    index: SortedDict[str, HubRetainedMessage], prefix: str, words: list[str], after_key: str
+    index: SortedDict[str, HubRetainedMessage],
+    prefix: str,
+    pattern_words: list[str],
+    after_key: str,
 ) -> Iterator[HubRetainedMessage | None]:
-    """Yield the retained messages whose index keys are `prefix` followed by a match of `words`."""
-    end = prefix[:-1] + "/"
-    if not words:
+    """Yield the retained messages whose index keys are `prefix` followed by a match of `pattern_words`."""
+    end_key = prefix[:-1] + "/"
+    if not pattern_words:
         yield index.get(prefix) if prefix > after_key else None
-    elif words[0] == "#":
-        yield from map(index.get, index.irange(max(prefix, after_key + "\0"), end, (True, False)))
-    elif words[0] != "*":
-        yield from _match_below(index, f"{prefix}{words[0]}.", words[1:], after_key)
+    elif pattern_words[0] == "#":
+        yield from map(
+            index.get, index.irange(max(prefix, after_key + "\0"), end_key, (True, False))
+        )
+    elif pattern_words[0] != "*":
+        yield from _match_below(index, f"{prefix}{pattern_words[0]}.", pattern_words[1:], after_key)
     else:
-        start = max(prefix, after_key)
-        while key := next(index.irange(start, end, (False, False)), None):
-            level = key[: key.index(".", len(prefix))]
-            yield from _match_below(index, level + ".", words[1:], after_key)
+        start_key = max(prefix, after_key)
+        while key := next(index.irange(start_key, end_key, (False, False)), None):
+            level_prefix = key[: key.index(".", len(prefix))]
+            yield from _match_below(index, level_prefix + ".", pattern_words[1:], after_key)
             yield None
-            start = level + "/"
+            start_key = level_prefix + "/"

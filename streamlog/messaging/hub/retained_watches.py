@@ -1,8 +1,8 @@
-"""Gives a new subscription the retained messages, which its node fetches from the central hub.
+"""Gives a new MQTT subscription the retained messages, which its node fetches from the central hub.
 
-A *watch* records the retained messages that pass this hub while the node is fetching. They replace
-the fetched ones, and the subscription begins in the same step. The central hub keeps each retained
-message before any other hub gets it.
+While the node is fetching, a *watch* at the session's hub records the retained messages that arrive
+there. Those replace the fetched ones for the same keys, and the subscription begins in the same
+step. The central hub stores each retained message before any other hub gets it.
 
 Invariant: each retained message is fetched, recorded by a watch, or delivered to the subscription.
 """
@@ -20,7 +20,10 @@ from streamlog.partitions.leader_calls import leader_unavailable_error
 FETCHED_MESSAGES_MAX: Final = 100
 
 _RetainedUpdates = dict[str, tuple[int, HubRetainedMessage | None]]
-"""The position and the newest message of each key. None stands for a deletion."""
+"""The newest retained message of each routing key, with the central hub's logical time for it.
+
+The time is a value of `HubRows.position`. None in place of the message stands for a deletion.
+"""
 
 
 class RetainedWatches:
@@ -36,7 +39,10 @@ class RetainedWatches:
         self.by_route: dict[RouteKey, dict[HubSession, _RetainedUpdates]] = {}
         self._patterns_by_session: dict[HubSession, dict[str, None]] = {}
         self._fetched_messages: dict[int, HubMessage] = {}
-        """The latest messages by their numbers at the central hub, so that sessions share them."""
+        """A cache of the retained messages fetched from the central hub, by their row numbers there.
+
+        It lets the sessions that get the same message share one stored copy.
+        """
 
     def begin(self, session: HubSession, pattern: str) -> None:
         """Start, or start again, recording the retained messages that match a session's new pattern.
@@ -49,14 +55,14 @@ class RetainedWatches:
     def record_update(
         self,
         routes: Iterable[RouteKey],
-        key: str,
-        position: int,
+        routing_key: str,
+        central_position: int,
         retained_message: HubRetainedMessage | None,
     ) -> None:
         """Record a new or deleted retained message for the starting subscriptions to these patterns."""
         for route in routes:
             for updates_by_key in self.by_route.get(route, {}).values():
-                updates_by_key[key] = position, retained_message
+                updates_by_key[routing_key] = central_position, retained_message
 
     def merge_with_page(
         self, session: HubSession, pattern: str, page: pb.RetainedPage
@@ -76,13 +82,15 @@ class RetainedWatches:
         page_messages = [
             HubRetainedMessage(
                 session.vhost,
-                row.key,
+                retained_row.key,
                 "",
-                self._deduplicate(row.message, HubMessage(message.record, message.expires_at_ms)),
-                row.qos,
+                self._deduplicate(
+                    retained_row.message, HubMessage(message.record, message.expires_at_ms)
+                ),
+                retained_row.qos,
             )
-            for row, message in zip(page.rows, page.messages, strict=True)
-            if row.key not in newer_messages_by_key
+            for retained_row, message in zip(page.rows, page.messages, strict=True)
+            if retained_row.key not in newer_messages_by_key
         ]
         return (
             page_messages

@@ -1,6 +1,6 @@
-"""Decides which bindings the catalog needs, so that publishers send a message to this hub.
+"""Decides which bindings the catalog needs, so that publishers send their messages to one MQTT hub.
 
-A *route* is the binding for one pattern, whatever the number of its subscriptions.
+A *route* is the binding for one pattern, however many subscriptions at the hub use that pattern.
 
 Invariant: a subscription is added only when every node has its route, and a route is removed only
 when the end of its last subscription is committed.
@@ -22,12 +22,15 @@ from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.partitions.leader_calls import leader_unavailable_error
 
 UNUSED_ROUTE_KEPT_MS: Final = 10_000
-"""How long a route outlives its last subscription, because clients often return at once."""
+"""How long a hub keeps a pattern's catalog binding after the pattern's last subscription has ended.
+
+Clients often subscribe again at once.
+"""
 COMMANDS_MAX: Final = 500
 PENDING_DECLARES_MAX: Final = 20_000
 
 RouteKey = tuple[str, str]
-"""A virtual host and a pattern."""
+"""The virtual host and the subscription pattern that identify one of a hub's catalog bindings."""
 
 
 class HubRoutes:
@@ -40,13 +43,14 @@ class HubRoutes:
         self._routes_in_use = used
         self._binding_template = subscribers_binding(hub)._replace(source=TOPIC_EXCHANGE)
         self._declared_routes: dict[RouteKey, StreamlogError | None] = {}
-        """The routes that every node has.
+        """The hub's bindings that the catalog has been asked to declare, and has answered for.
 
-        The value is the error if the catalog has lately refused one.
+        The value is None if every node has the binding, or the error if the catalog recently refused it.
         """
         self._unused_since_ms: OrderedDict[RouteKey, int] = OrderedDict()
         self.to_declare: dict[RouteKey, str] = {}
-        """The routes to declare, each with the user whose share of the catalog it takes."""
+        """The bindings that must still be declared in the catalog, each with the user who is charged for it.
+        """
         self._to_delete: dict[RouteKey, None] = {}
 
     @property

@@ -1,8 +1,11 @@
-"""Defines the hub's rows, and collects the changes to them.
+"""Defines the objects that an MQTT hub stores, called *rows*, and collects the changes to them.
 
+A row is a session, a subscription, a message, a pending delivery or the like.
 `proto/streamlog/messaging/v1/rows.proto` explains the stored fields. The other fields are derived
-when a hub starts. A row's number is higher than those of the rows that it refers to. It is used again
-only by a chunk that replaces the row, and when that chunk is unpacked.
+when a hub starts.
+
+A row's number is higher than the numbers of the rows that it refers to. A number is used again only
+by a chunk that replaces the row, and by the row itself when that chunk is read back from disk.
 """
 
 from __future__ import annotations
@@ -18,7 +21,7 @@ from streamlog.messaging.catalog.state import CatalogState
 from streamlog.messaging.v1 import catalog_pb2, rows_pb2
 
 ROW_OVERHEAD_BYTES: Final = 400
-"""The memory that is charged for each row, in addition to its message."""
+"""The memory that is charged for each object that a hub stores, in addition to any message in it."""
 
 ResultT = TypeVar("ResultT")
 HubWork = Generator[None, None, ResultT]
@@ -34,7 +37,10 @@ class HubRow:
 
     number: int = 0
     due_ms: int = 0
-    """When `HubRows.take_due_row` returns the row, on the wall clock, or 0 for never."""
+    """The wall-clock time at which this object's timer fires, as for its expiry, or 0 for never.
+
+    `HubRows.take_due_row` then returns the object.
+    """
 
 
 @dataclass(slots=True, eq=False)
@@ -53,9 +59,12 @@ class HubMessage(HubRow):
     offset: int = -1
     """The offset at which the message was last written to `__mailboxes`, or -1 if unknown."""
     is_counted_on_disk: bool = False
-    """Whether a chunk already includes the message's record in its `disk_bytes`."""
+    """Whether the message's record in `__mailboxes` is already included in some chunk's `disk_bytes`.
+
+    This keeps a message for several subscribers from being counted more than once.
+    """
     central_position: int = 0
-    """The central hub's `HubRows.position` when the message passed it, or 0 if unknown."""
+    """The central hub's logical clock (`HubRows.position`) when it handled this message, or 0 if unknown."""
 
     @property
     def size_bytes(self) -> int:
@@ -75,7 +84,7 @@ class Mailbox(HubRow):
     size_bytes: int = 0
     """The number and the size of its messages, whether they are in flight, waiting or on disk."""
     waiting: OrderedDict[int, MailboxCopy | MailboxChunk] = field(default_factory=OrderedDict)
-    """The copies and chunks that wait to be sent, by their row numbers, in delivery order."""
+    """The unsent deliveries and on-disk chunks of deliveries, by their row numbers, in delivery order."""
 
 
 @dataclass(slots=True, eq=False)
@@ -99,7 +108,7 @@ class HubSession(Mailbox):
     qos2_receipts: dict[int, Qos2Receipt] = field(default_factory=dict)
     by_packet_id: dict[int, MailboxCopy] = field(default_factory=dict)
     in_flight: dict[MailboxCopy, bool] = field(default_factory=dict)
-    """The unacknowledged copies on this connection, each with whether it was sent before."""
+    """The unacknowledged deliveries on the current connection, each with whether it is a redelivery."""
     in_flight_bytes: int = 0
     last_packet_id: int | None = None
     """The last packet id that was assigned. It is None after a failover or a restore."""
@@ -113,9 +122,10 @@ class SharedSubscription(Mailbox):
     pattern: str = ""
     members: OrderedDict[HubSubscription, None] = field(default_factory=OrderedDict)
     all_busy_at_ms: int = 0
-    """The time of the last round in which no member had room.
+    """The wall-clock time at which the hub last found that no member could take another message.
 
-    A member that gets room takes the waiting messages itself.
+    The hub then skips further searches during the same commit. A member that gets room takes the
+    waiting messages itself.
     """
 
 
@@ -131,9 +141,9 @@ class HubSubscription(HubRow):
     retain_as_published: bool
     identifier: int
     retained_position: int = 0
-    """The central hub's position at which the subscription got its retained messages.
+    """The central hub's logical clock (`HubRows.position`) when the retained messages were fetched.
 
-    Messages up to this position are not delivered again.
+    Messages that the central hub handled up to then are not delivered to this subscription again.
     """
 
     @property
@@ -158,7 +168,7 @@ class MailboxCopy(HubRow):
     packet_id: int = 0
     is_released: bool = False
     is_undelivered: bool = False
-    """Whether the copy is known never to have reached the client, although it has a packet id."""
+    """Whether the delivery is known never to have reached the client, although it has a packet id."""
 
     @property
     def size_bytes(self) -> int:
@@ -273,13 +283,16 @@ _CLASS_BY_KIND: Final[dict[str, Any]] = {
     "commit": HubTransaction,
     "spread": SpreadMarker,
 }
-"""The class for each field of the protobuf message `Row`. Their own fields are matched by name."""
+"""The Python class for each kind of stored object, by its field name in the protobuf message `Row`.
+
+A class's attributes have the same names as the fields of its protobuf message.
+"""
 _STORED_FIELDS: Final = {
     _CLASS_BY_KIND[kind.name]: (kind.name, [each.name for each in kind.message_type.fields])
     for kind in rows_pb2.Row.DESCRIPTOR.fields
     if kind.message_type
 }
-_LARGE_FIELDS: Final[dict[type, str]] = {
+_LARGE_FIELD_BY_CLASS: Final[dict[type, str]] = {
     HubMessage: "record",
     HubSession: "will",
     HubTransaction: "staged",
@@ -296,21 +309,21 @@ class HubRows:
     ) -> None:
         self.hub = hub
         self.by_number: dict[int, HubRow] = {}
-        for number, data in stored.sorted_rows():
-            self.by_number[number] = self._decode_row(number, data)
+        for row_number, encoded_row in stored.sorted_rows():
+            self.by_number[row_number] = self._decode_row(row_number, encoded_row)
         self._version = stored.rows_version
-        self._last_number = max(stored.rows_version, number_min)
+        self._last_row_number = max(stored.rows_version, number_min)
         self._changed: dict[int, None] = {}
         self._timers: SortedList[tuple[int, int]] = SortedList()
         self.edit_count = self.changed_bytes = 0
         self.now_ms = now_ms
-        """The wall-clock time of the current round."""
+        """The wall-clock time at which the hub began the work for its next commit."""
         self.is_spread = any(isinstance(row, SpreadMarker) for row in self.by_number.values())
 
     @property
     def position(self) -> int:
         """The hub's logical clock, which rises with each new row and each commit that changes a row."""
-        return self._last_number
+        return self._last_row_number
 
     def allocate_number(self) -> int:
         """Return a unique number that is higher than all earlier row numbers of this hub.
@@ -318,8 +331,8 @@ class HubRows:
         The caller must also change a row before the next commit, so that the number is never issued
         again.
         """
-        self._last_number += 1
-        return self._last_number
+        self._last_row_number += 1
+        return self._last_row_number
 
     def mark_sessions_spread(self) -> None:
         """Record that sessions are spread over several hubs."""
@@ -328,18 +341,18 @@ class HubRows:
             self.save(SpreadMarker(self.hub))
 
     def save(self, row: HubRow) -> None:
-        """Mark a new or changed row to be written by the hub's next commit.
+        """Mark a new or changed object, such as a session, to be written by the hub's next commit.
 
-        Any further changes to the row before that commit are written too.
+        A new object gets its row number here. Any further changes to it before that commit are written too.
         """
         if row.number not in self.by_number:
             if isinstance(row, MailboxCopy | HubRetainedMessage | PendingForward):
                 if not row.message.reference_count:
                     self.save(row.message)
                 row.message.reference_count += 1
-            row.number = self._last_number = self._last_number + 1
+            row.number = self._last_row_number = self._last_row_number + 1
             self.by_number[row.number] = row
-        if field_name := _LARGE_FIELDS.get(type(row)):
+        if field_name := _LARGE_FIELD_BY_CLASS.get(type(row)):
             self.changed_bytes += len(getattr(row, field_name))
         self._changed[row.number] = None
         self.edit_count += 1
@@ -376,7 +389,7 @@ class HubRows:
         row.due_ms = due_ms
 
     def take_due_row(self) -> HubRow | None:
-        """Return the next row whose timer is due, and clear that timer."""
+        """Return the next stored object whose timer has fired, and clear that timer. Return None if none has."""
         if not self._timers or self._timers[0][0] > self.now_ms:
             return None
         self.set_timer(row := self.by_number[self._timers[0][1]], 0)
@@ -393,7 +406,7 @@ class HubRows:
         change.rows.previous = self._version
         self.changed_bytes = 0
         if changed_row_numbers:
-            self._version = self._last_number = self._last_number + 1
+            self._version = self._last_row_number = self._last_row_number + 1
         change.rows.version = self._version
         change.rows.numbers.extend(changed_row_numbers)
         for row in map(self.by_number.get, changed_row_numbers):
@@ -401,29 +414,31 @@ class HubRows:
             yield
         return change
 
-    def _decode_row(self, number: int, data: bytes) -> HubRow:
-        row_proto = rows_pb2.Row.FromString(data)
+    def _decode_row(self, row_number: int, encoded_row: bytes) -> HubRow:
+        row_proto = rows_pb2.Row.FromString(encoded_row)
         if (kind := row_proto.WhichOneof("kind")) is None:
             raise ValueError("the messaging hub has a row that only a newer release knows")
         fields = getattr(row_proto, kind)
-        values = dict[str, Any]()
-        for name in _STORED_FIELDS[_CLASS_BY_KIND[kind]][1]:
-            value = getattr(fields, name)
-            if name in _REFERENCE_FIELDS:
-                values[name] = self.by_number[value]
+        values_by_field = dict[str, Any]()
+        for field_name in _STORED_FIELDS[_CLASS_BY_KIND[kind]][1]:
+            value = getattr(fields, field_name)
+            if field_name in _REFERENCE_FIELDS:
+                values_by_field[field_name] = self.by_number[value]
             else:
-                values[name] = value if isinstance(value, int | str | bytes) else tuple(value)
-        if "message" in values:
-            values["message"].reference_count += 1
-        row: HubRow = _CLASS_BY_KIND[kind](**values, number=number)
+                values_by_field[field_name] = (
+                    value if isinstance(value, int | str | bytes) else tuple(value)
+                )
+        if "message" in values_by_field:
+            values_by_field["message"].reference_count += 1
+        row: HubRow = _CLASS_BY_KIND[kind](**values_by_field, number=row_number)
         return row
 
 
 def _encode_row(row: HubRow) -> bytes:
-    kind, names = _STORED_FIELDS[type(row)]
-    values = {
-        name: value.number if name in _REFERENCE_FIELDS else value
-        for name in names
-        if (value := getattr(row, name))
+    kind, field_names = _STORED_FIELDS[type(row)]
+    values_by_field = {
+        field_name: value.number if field_name in _REFERENCE_FIELDS else value
+        for field_name in field_names
+        if (value := getattr(row, field_name))
     }
-    return rows_pb2.Row(**{kind: values}).SerializeToString()
+    return rows_pb2.Row(**{kind: values_by_field}).SerializeToString()

@@ -49,7 +49,7 @@ from streamlog.storage.disk_space import DiskSpace
 
 CACHED_DECISIONS_MAX: Final = 200_000
 IN_MEMORY_BYTES_MAX: Final = 32 << 20
-"""The limit of one mailbox in a cluster that cannot keep its messages on disk yet."""
+"""The size limit of one MQTT subscriber's backlog while the cluster version keeps backlogs in memory."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -160,8 +160,8 @@ class HubRunner:
     def may_receive(self, subscription: HubSubscription) -> bool:
         if not (session := subscription.session).user:
             return True
-        key = session.vhost, session.user, session.roles, subscription.pattern
-        if key not in self._permission_cache:
+        cache_key = session.vhost, session.user, session.roles, subscription.pattern
+        if cache_key not in self._permission_cache:
             if len(self._permission_cache) >= CACHED_DECISIONS_MAX:
                 self._permission_cache.clear()
             placeholder_queue = CatalogQueue(
@@ -172,8 +172,8 @@ class HubRunner:
                     self._view, placeholder_queue, "take from", BINDING_KEY, subscription.pattern
                 )
             except StreamlogError:
-                self._permission_cache[key] = False
-        return self._permission_cache.setdefault(key, True)
+                self._permission_cache[cache_key] = False
+        return self._permission_cache.setdefault(cache_key, True)
 
     def check_disk(self, hub: int) -> None:
         """Raise HUB_FULL if this node's disk is full, or too many disks of the hub's other replicas are.
@@ -204,8 +204,10 @@ class HubRunner:
             return 0
         return next((node_id for node_id in other_node_ids if node_id in mirror.full_nodes), 0)
 
-    def check_may_publish(self, session: HubSession, key: str) -> None:
-        check_user_may_send_to_key(self._view, session.vhost, session.user, session.roles, key)
+    def check_may_publish(self, session: HubSession, routing_key: str) -> None:
+        check_user_may_send_to_key(
+            self._view, session.vhost, session.user, session.roles, routing_key
+        )
 
     def check_destination(self, binding: CatalogBinding) -> None:
         check_destination(self._view, binding)
@@ -214,14 +216,16 @@ class HubRunner:
         self._destinations.report_refusal(binding, 1, error)
 
     def mailbox_limits(self) -> MailboxLimits:
-        now = self._settings.current
-        has_disk = self._view.has_cluster_version(VERSION_WITH_MAILBOXES_ON_DISK)
-        size_bytes = now.mqtt_backlog_max_bytes
-        size_bytes = size_bytes if has_disk else min(size_bytes, IN_MEMORY_BYTES_MAX)
-        return MailboxLimits(size_bytes, now.mqtt_backlog_overflow == "refuse", has_disk)
+        current_settings = self._settings.current
+        can_use_disk = self._view.has_cluster_version(VERSION_WITH_MAILBOXES_ON_DISK)
+        limit_bytes = current_settings.mqtt_backlog_max_bytes
+        limit_bytes = limit_bytes if can_use_disk else min(limit_bytes, IN_MEMORY_BYTES_MAX)
+        return MailboxLimits(
+            limit_bytes, current_settings.mqtt_backlog_overflow == "refuse", can_use_disk
+        )
 
-    def count_messages(self, outcome: str, messages: int) -> None:
-        self._destinations.counters[outcome] += messages
+    def count_messages(self, outcome: str, message_count: int) -> None:
+        self._destinations.counters[outcome] += message_count
 
     def on_messages_dropped(self, mailbox: Mailbox, count: int) -> None:
         self.count_messages("dropped", count)

@@ -1,6 +1,6 @@
-"""Queues the notifications that a hub has for the connections of each node.
+"""Queues the notifications, such as deliveries, that a hub has for each node's MQTT connections.
 
-Invariant: a notification is sent only after the round that made it is committed.
+Invariant: a notification is sent only after the hub has committed the changes that caused it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,10 @@ The mailboxes limit the messages with QoS 1 and 2.
 RESPONSE_NOTIFICATIONS_MAX: Final = 1_000
 RESPONSE_BYTES_MAX: Final = 1 << 20
 HUB_MEMBER_IDS: Final = range(1, 1_000)
-"""The member ids that stand for hubs. A hub uses its number plus 1, and a node's process a random id."""
+"""The range of ids that identify hubs, as opposed to nodes, when they send operations to a hub.
+
+A hub's id is its number plus 1. A node's process uses a random id, its member id in the catalog.
+"""
 
 
 class NodeSendQueue:
@@ -72,18 +75,18 @@ class NodeSendQueue:
         """Remove the next committed notifications, and return them as one response."""
         response = pb.ListenResponse()
         remaining_bytes = RESPONSE_BYTES_MAX
-        positions: dict[HubMessage | None, int] = {None: 0}
+        indexes_by_message: dict[HubMessage | None, int] = {None: 0}
         for _ in range(min(self.committed_count, RESPONSE_NOTIFICATIONS_MAX)):
             message, size_bytes, fields = self._notifications[0]
-            if message and message not in positions:
+            if message and message not in indexes_by_message:
                 if remaining_bytes <= 0:
                     break
-                positions[message], remaining_bytes = (
-                    len(positions),
+                indexes_by_message[message], remaining_bytes = (
+                    len(indexes_by_message),
                     remaining_bytes - len(message.record),
                 )
                 response.messages.add(record=message.record, expires_at_ms=message.expires_at_ms)
-            response.notices.add(message=positions[message], **fields)
+            response.notices.add(message=indexes_by_message[message], **fields)
             self._notifications.popleft()
             self._size_bytes -= size_bytes
             self.committed_count -= 1
@@ -98,10 +101,15 @@ class NodeSendQueues(dict[int, NodeSendQueue]):
 
     def __init__(self) -> None:
         self.last_batches_of_departed: dict[int, LastAppliedBatch] = {}
-        """The last applied batch of each process that has left the catalog, to recognize a repetition."""
+        """The last applied batch of operations from each node process that has left the messaging catalog.
 
-    def __missing__(self, member: int) -> NodeSendQueue:
+        It is kept by member id, so that a late retry of that batch is not applied again.
+        """
+
+    def __missing__(self, member_id: int) -> NodeSendQueue:
         return self.setdefault(
-            member,
-            NodeSendQueue(self.last_batches_of_departed.pop(member, LastAppliedBatch(member))),
+            member_id,
+            NodeSendQueue(
+                self.last_batches_of_departed.pop(member_id, LastAppliedBatch(member_id))
+            ),
         )

@@ -42,13 +42,16 @@ from streamlog.serving.error_mapping import to_proto
 
 SESSIONS_MAX: Final = 100_000
 WILL_BYTES_PER_SLOT: Final = 2 * ROW_OVERHEAD_BYTES
-"""A session counts as one more against SESSIONS_MAX for each time this many bytes of its will."""
-FORMER_BATCH_KEPT_MS: Final = 3_600_000
-"""How long a removed node's last batch is remembered, so that repeating it has no effect."""
-TAKEOVER_WAIT_MS: Final = 1_000
-"""How long a takeover waits for the former connection to close, if that has a will.
+"""For each full multiple of this size in its will, a session counts once more against SESSIONS_MAX."""
+DEPARTED_NODE_BATCH_KEPT_MS: Final = 3_600_000
+"""How long a hub remembers the last batch of operations from a node that has left the catalog.
 
-Its node may have a DISCONNECT that cancels the will.
+During this time, a retry of that batch has no effect.
+"""
+TAKEOVER_WAIT_MS: Final = 1_000
+"""How long a new connection with the same client id waits for a former one that has a will to close.
+
+The former connection's node may have received a DISCONNECT, which cancels the will.
 """
 NEVER_EXPIRES: Final = 0xFFFF_FFFF
 """The expiry interval of a session that does not expire."""
@@ -60,7 +63,7 @@ class HubState:
     def __init__(self, rows: HubRows, node: HubServices) -> None:
         self.rows = rows
         self.send_queues = NodeSendQueues()
-        self.session_shares = SharedLimit(SESSIONS_MAX)
+        self.session_limit = SharedLimit(SESSIONS_MAX)
         self.subscriptions = HubSubscriptions(rows, self.send_queues, node)
         self.services = node
         self.mailboxes = self.subscriptions.mailboxes
@@ -73,7 +76,7 @@ class HubState:
         self.guests: dict[HubSession, None] = {}
         """The guest sessions, which hold the shared subscriptions of sessions at other hubs."""
         self.must_commit = False
-        """Whether the round must commit, even without changes, to prove that this hub still leads.
+        """Whether the hub must commit before it answers, even without changes, to prove that it still leads.
 
         It need not if it has only passed on QoS 0 messages, which a deposed hub may do.
         """
@@ -102,7 +105,7 @@ class HubState:
                 if row.vhost not in self.by_vhost:
                     self.by_vhost[row.vhost] = SortedDict()
                 self.by_vhost[row.vhost][row.user, row.client_id] = row
-                self.session_shares.take(row.user, 1 + len(row.will) // WILL_BYTES_PER_SLOT)
+                self.session_limit.take(row.user, 1 + len(row.will) // WILL_BYTES_PER_SLOT)
                 if row.guest_key and self.rows.hub == CENTRAL_HUB:
                     self.guests[row] = None
                 if row.member:
@@ -115,10 +118,10 @@ class HubState:
         """The number of MQTT sessions, without the guest sessions that only hold shared subscriptions."""
         return sum(map(len, self.by_vhost.values())) - len(self.guests)
 
-    def find_session(self, name: SessionRow) -> HubSession | None:
+    def find_session(self, session_identity: SessionRow) -> HubSession | None:
         """Return the session with this virtual host, user and client id."""
-        session: HubSession | None = self.by_vhost.get(name.vhost, {}).get(
-            (name.user, name.client_id)
+        session: HubSession | None = self.by_vhost.get(session_identity.vhost, {}).get(
+            (session_identity.user, session_identity.client_id)
         )
         return session
 
@@ -134,8 +137,10 @@ class HubState:
         session = self.find_session(request.session)
         if request.is_spread:
             rows.mark_sessions_spread()
-        is_closed = rows.is_spread and rows.hub == CENTRAL_HUB and not requested_session.guest_key
-        if is_closed and (session is None or session.guest_key):
+        is_closed_to_new_sessions = (
+            rows.is_spread and rows.hub == CENTRAL_HUB and not requested_session.guest_key
+        )
+        if is_closed_to_new_sessions and (session is None or session.guest_key):
             return {"is_elsewhere": True, "existed": bool(self.session_count)}
         error_message = (
             f"another connection has taken over the client id {requested_session.client_id!r}"
@@ -153,13 +158,13 @@ class HubState:
         added_slot_count = len(requested_session.will) // WILL_BYTES_PER_SLOT - (
             len(session.will) // WILL_BYTES_PER_SLOT if session else -1
         )
-        if added_slot_count > 0 and not self.session_shares.may_take(
+        if added_slot_count > 0 and not self.session_limit.may_take(
             requested_session.user, added_slot_count
         ):
-            error_message = f"the session's partition has reached its limit of {self.session_shares.limit:,} client sessions"
+            error_message = f"the session's partition has reached its limit of {self.session_limit.limit:,} client sessions"
             raise StreamlogError(
                 Reason.HUB_FULL,
-                error_message + self.session_shares.describe_user_share(requested_session.user),
+                error_message + self.session_limit.describe_user_share(requested_session.user),
             )
         if (
             session
@@ -171,13 +176,13 @@ class HubState:
             self._close_connection(session, takeover_error)
             return {"is_early": True}
         if session:
-            is_over = request.clean_start or requested_session.guest_key not in (
+            must_end_session = request.clean_start or requested_session.guest_key not in (
                 0,
                 session.guest_key,
             )
-            yield from (self.end if is_over else self.disconnect)(session, takeover_error)
+            yield from (self.end if must_end_session else self.disconnect)(session, takeover_error)
         is_resumed = session is not None and session.number in rows.by_number
-        if is_closed and not is_resumed:
+        if is_closed_to_new_sessions and not is_resumed:
             return {"is_elsewhere": True, "existed": bool(self.session_count)}
         if session is None or not is_resumed:
             rows.save(
@@ -210,7 +215,7 @@ class HubState:
 
     def set_will(self, session: HubSession, will: bytes) -> None:
         """Replace a session's will, and save the session."""
-        self.session_shares.take(
+        self.session_limit.take(
             session.user,
             len(will) // WILL_BYTES_PER_SLOT - len(session.will) // WILL_BYTES_PER_SLOT,
         )
@@ -234,11 +239,11 @@ class HubState:
         passed. Otherwise set a timer for those.
         """
         self._detach_connection(session, error)
-        away_ms = max(0, self.rows.now_ms - session.left_at_ms)
-        if away_ms >= 1_000 * session.expiry_s:
+        offline_ms = max(0, self.rows.now_ms - session.left_at_ms)
+        if offline_ms >= 1_000 * session.expiry_s:
             yield from self.end(session, error)
             return
-        if away_ms >= 1_000 * session.will_delay_s:
+        if offline_ms >= 1_000 * session.will_delay_s:
             yield from self._publish_will(session)
         self.rows.set_timer(session, _next_event_ms(session))
         yield
@@ -256,7 +261,7 @@ class HubState:
         del self.by_vhost[session.vhost][session.user, session.client_id]
         if not self.by_vhost[session.vhost]:
             del self.by_vhost[session.vhost]
-        self.session_shares.release(session.user)
+        self.session_limit.release(session.user)
         self.guests.pop(session, None)
         self.rows.delete(session)
         yield
@@ -317,19 +322,19 @@ class HubState:
                 self.transactions.delete(row)
         yield
 
-    def remove_node(self, member: int, is_full: Callable[[], bool]) -> HubWork[None]:
+    def remove_node(self, member_id: int, is_commit_full: Callable[[], bool]) -> HubWork[None]:
         """Disconnect the sessions of a node that has left the catalog.
 
-        Stop early if `is_full` says that the hub's next commit is large enough. A later call continues.
+        Stop early if `is_commit_full` says that the hub's next commit is large enough. A later call continues.
         """
         cut_off_error = leader_unavailable_error("this node was cut off from the cluster")
-        for session in list(self.send_queues[member].sessions.values()):
-            if is_full():
+        for session in list(self.send_queues[member_id].sessions.values()):
+            if is_commit_full():
                 return
             yield from self.disconnect(session, cut_off_error)
-        if (last_batch := self.send_queues.pop(member).last_applied_batch).number:
-            self.send_queues.last_batches_of_departed[member] = last_batch
-            self.rows.set_timer(last_batch, self.rows.now_ms + FORMER_BATCH_KEPT_MS)
+        if (last_batch := self.send_queues.pop(member_id).last_applied_batch).number:
+            self.send_queues.last_batches_of_departed[member_id] = last_batch
+            self.rows.set_timer(last_batch, self.rows.now_ms + DEPARTED_NODE_BATCH_KEPT_MS)
 
     def remove_user(self, user: str) -> HubWork[None]:
         """Delete the sessions of a deleted user, without publishing their wills."""
@@ -353,5 +358,5 @@ class HubState:
 
 def _next_event_ms(session: HubSession) -> int:
     """Return when a disconnected session's will or expiry is due, whichever is first, or 0 for never."""
-    after_s = min(session.expiry_s, session.will_delay_s if session.will else NEVER_EXPIRES)
-    return 0 if after_s == NEVER_EXPIRES else session.left_at_ms + 1_000 * after_s
+    delay_s = min(session.expiry_s, session.will_delay_s if session.will else NEVER_EXPIRES)
+    return 0 if delay_s == NEVER_EXPIRES else session.left_at_ms + 1_000 * delay_s

@@ -1,8 +1,9 @@
-"""Moves waiting messages to the topic `__mailboxes` and back, outside the hub's rounds (ADR 75).
+"""Moves waiting MQTT messages to the topic `__mailboxes` and back, in background tasks (ADR 75).
 
-A record counts only once a committed chunk refers to it. Whatever a failure leaves is therefore
-garbage, which a trim removes. An abandoned session would block trimming forever, so its records are
-written again at the end of the log when most of the log is garbage.
+A record of that topic is in use only once the hub has committed a chunk that refers to it. Whatever
+a failure leaves behind is therefore garbage, which a trim removes. An abandoned session would block
+trimming forever, so its records are written again at the end of the log when most of the log is
+garbage.
 """
 
 from __future__ import annotations
@@ -34,11 +35,15 @@ SPILL_THRESHOLD_BYTES: Final = 2 << 20
 """Waiting messages go to the disk when the mailboxes' memory has grown by this much."""
 BATCH_BYTES: Final = 256 << 10
 GARBAGE_ALLOWANCE_BYTES: Final = 64 << 20
-"""The log is rewritten once it exceeds twice its live data by this much plus two segments."""
+"""The slack in the size of a hub's partition of `__mailboxes`, before its old messages are rewritten.
+
+They are rewritten once the partition is larger than twice its live data, plus two segments, plus
+this much.
+"""
 MOVED_OFFSETS_MAX: Final = 100_000
 TRIM_INTERVAL_S: Final = 5.0
 RETRY_S: Final = 0.5
-FIRST_LOGGED_FAILURE = 20
+FAILURES_BEFORE_FIRST_LOG = 20
 LOG_EVERY_FAILURES = 120
 BACK_PRESSURE_S_MAX: Final = 1.0
 """The longest time for which one batch of operations waits until the disk has caught up."""
@@ -70,13 +75,13 @@ class MailboxLog:
 
     @property
     def exists(self) -> bool:
-        """Whether this node knows of the partition."""
+        """Whether this node's metadata has the hub's partition of `__mailboxes`."""
         return (topic := self.topic.known_topic) is not None and len(
             topic.partitions
         ) > self._partition_number
 
     async def partition(self) -> PartitionId:
-        """Return the partition, which is created on first use."""
+        """Return the id of the hub's partition of `__mailboxes`, which is created on first use."""
         return (
             await self.topic.grow_to(self._partition_number + 1)
         ).topic_id, self._partition_number
@@ -117,9 +122,9 @@ class MailboxLog:
             else:
                 offset_runs.append([offset, 1])
         try:
-            for first_offset, length in offset_runs:
+            for first_offset, record_count in offset_runs:
                 (parts,) = await self.topic_access.read_records(
-                    [MessageRange(*partition_id, first_offset, 0, 0, 0, 0, 0, length)]
+                    [MessageRange(*partition_id, first_offset, 0, 0, 0, 0, 0, record_count)]
                 )
                 records_by_offset |= {
                     first_offset + index: record for index, (record, _) in enumerate_records(parts)
@@ -135,7 +140,7 @@ class MailboxLog:
     async def back_off(self, error: StreamlogError) -> None:
         """Wait before the next attempt. Failures that outlast an election are logged."""
         self._failures_in_a_row += 1
-        if self._failures_in_a_row % LOG_EVERY_FAILURES == FIRST_LOGGED_FAILURE:
+        if self._failures_in_a_row % LOG_EVERY_FAILURES == FAILURES_BEFORE_FIRST_LOG:
             _LOG.warning("mailbox_log_failed", extra={"reason": error.message})
         await asyncio.sleep(min(RETRY_S, self._failures_in_a_row * RETRY_S / 10))
 
@@ -162,7 +167,10 @@ class MailboxSpiller:
         self._trimmed_to_offset = self._lowest_used_bytes = 0
         """The least memory that the mailboxes have used since they were last written to disk."""
         self._write_counter = 1
-        """A counter that rises with each write. It is 0 while the log is known to be empty."""
+        """A counter that rises before and after each write to `__mailboxes`.
+
+        The trim task uses it to notice writes. It is 0 while the partition is known to be empty.
+        """
 
     def background_tasks(self) -> Sequence[Coroutine[Any, Any, None]]:
         """Return the tasks that run for as long as the hub does."""
@@ -178,11 +186,12 @@ class MailboxSpiller:
     def _memory_growth_ratio(self) -> float:
         """Return the growth of the backlogs' memory use, as a ratio. At 1, a write to disk is due."""
         memory = self._mailboxes.memory
-        self._lowest_used_bytes = floor = min(self._lowest_used_bytes, memory.used)
-        step_bytes = min(
-            SPILL_THRESHOLD_BYTES, max((memory.limit - floor) // 4, SPILL_THRESHOLD_BYTES // 32)
+        self._lowest_used_bytes = lowest_used_bytes = min(self._lowest_used_bytes, memory.used)
+        threshold_bytes = min(
+            SPILL_THRESHOLD_BYTES,
+            max((memory.limit - lowest_used_bytes) // 4, SPILL_THRESHOLD_BYTES // 32),
         )
-        return (memory.used - floor) / step_bytes
+        return (memory.used - lowest_used_bytes) / threshold_bytes
 
     async def _write_loop(self) -> None:
         while True:
@@ -199,7 +208,7 @@ class MailboxSpiller:
             self._hub.changes.notify()
 
     async def _write_all(self) -> None:
-        remaining_mailboxes = deque(self._mailboxes.non_empty)
+        remaining_mailboxes = deque(self._mailboxes.non_empty_mailboxes)
         memory = self._mailboxes.memory
         while remaining_mailboxes:
             self._check_disk()
@@ -272,14 +281,14 @@ class MailboxSpiller:
         )
         return size_bytes > allowed_bytes
 
-    async def _trim(self, end: int) -> None:
-        if self._chunk_packer.first_needed_offset(end) > self._trimmed_to_offset:
+    async def _trim(self, end_offset: int) -> None:
+        if self._chunk_packer.first_needed_offset(end_offset) > self._trimmed_to_offset:
             # A deposed hub would not know the chunks of its successor.
-            start = await self._hub.run_in_round(
-                self._chunk_packer.release_unneeded_records(end), confirms=True
+            trim_offset = await self._hub.run_in_round(
+                self._chunk_packer.release_unneeded_records(end_offset), confirms=True
             )
-            await self._log.topic_access.trim(await self._log.partition(), start)
-            self._trimmed_to_offset = start
+            await self._log.topic_access.trim(await self._log.partition(), trim_offset)
+            self._trimmed_to_offset = trim_offset
 
     async def _rewrite_chunks(
         self, chunks: list[MailboxChunk], new_offsets_by_old: dict[int, int], end_offset: int
@@ -290,27 +299,29 @@ class MailboxSpiller:
         """
         if len(new_offsets_by_old) > MOVED_OFFSETS_MAX:
             new_offsets_by_old.clear()
-        indexes = [decode_index(chunk.index) for chunk in chunks]
+        entries_per_chunk = [decode_index(chunk.index) for chunk in chunks]
         records = await self._log.read(
             entry.offset
-            for entries in indexes
+            for entries in entries_per_chunk
             for entry in entries
             if entry.offset not in new_offsets_by_old
         )
         new_offsets_by_old |= zip(records, await self._log.write(records.values()), strict=True)
         await self._hub.run_in_round(
-            self._relocate_chunks(chunks, indexes, records, new_offsets_by_old, end_offset)
+            self._relocate_chunks(
+                chunks, entries_per_chunk, records, new_offsets_by_old, end_offset
+            )
         )
 
     def _relocate_chunks(
         self,
         chunks: list[MailboxChunk],
-        indexes: list[list[ChunkEntry]],
+        entries_per_chunk: list[list[ChunkEntry]],
         records_by_old_offset: dict[int, Record],
         new_offsets_by_old: dict[int, int],
         end_offset: int,
     ) -> HubWork[None]:
-        for chunk, entries in zip(chunks, indexes, strict=True):
+        for chunk, entries in zip(chunks, entries_per_chunk, strict=True):
             chunk_records = filter(
                 None, [records_by_old_offset.pop(entry.offset, None) for entry in entries]
             )

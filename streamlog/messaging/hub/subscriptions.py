@@ -1,6 +1,7 @@
 """Keeps the subscriptions of a hub's sessions, and gives each message to the matching ones.
 
-The catalog's own index finds the matching patterns, because each pattern has a route there.
+Each subscribed pattern has a binding in the messaging catalog, so the catalog's own index is used
+to find the patterns that match a message.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class HubServices(mailboxes.MailboxServices, Protocol):
     def check_disk(self, hub: int) -> None:
         """Raise HUB_FULL if the disks of a hub's replicas are too full to store a message."""
 
-    def check_may_publish(self, session: HubSession, key: str) -> None:
+    def check_may_publish(self, session: HubSession, routing_key: str) -> None:
         """Raise PERMISSION_DENIED unless the session's user may still publish to a routing key."""
 
     def check_destination(self, binding: CatalogBinding) -> None:
@@ -204,14 +205,14 @@ class HubSubscriptions:
             ):
                 yield
             else:
-                copy = MailboxCopy(
+                delivery = MailboxCopy(
                     subscription.session,
                     retained_message.message,
                     min(retained_message.qos, subscription.qos),
                     True,
                     subscription.identifiers,
                 )
-                yield from self.mailboxes.put(copy)
+                yield from self.mailboxes.put(delivery)
 
     def delete(self, row: HubSubscription) -> HubWork[None]:
         """Delete a subscription.
@@ -224,13 +225,13 @@ class HubSubscriptions:
         self.shares.release(session.user)
         self._rows.delete(row)
         yield
-        if group := self.shared.get((*route, row.group)):
-            del group.members[row], session.shared_subscriptions[group]
-            if group.members:
+        if shared_subscription := self.shared.get((*route, row.group)):
+            del shared_subscription.members[row], session.shared_subscriptions[shared_subscription]
+            if shared_subscription.members:
                 return
-            yield from self.mailboxes.discard_all(group)
+            yield from self.mailboxes.discard_all(shared_subscription)
             self._rows.delete(self.shared.pop((*route, row.group)))
-        del self.by_route[route][group or row]
+        del self.by_route[route][shared_subscription or row]
         if not self.by_route[route]:
             del self.by_route[route]
             self.routes.schedule_removal([route], self._rows.now_ms)
@@ -248,14 +249,15 @@ class HubSubscriptions:
         """Deliver a serialized message to this hub's matching subscribers, and return its QoS.
 
         With `is_repeated`, deliveries with QoS 0 are left out, because they must never arrive twice.
-        `if_full` says what happens at a full backlog, if the operator has chosen that those refuse
-        messages. Raises HUB_FULL.
+        `if_full` applies if a subscriber's backlog is full and the operator has chosen that full backlogs
+        refuse messages. "refuse" rejects the whole message, "keep" stores it regardless, and "drop" skips
+        that subscriber. Raises HUB_FULL.
         """
         (envelope, body), message = (
             decode_message(data),
             HubMessage(data, central_position=position),
         )
-        key = envelope.routing_key
+        routing_key = envelope.routing_key
         properties = envelope.properties
         qos = int(properties.get("qos", 1))
         retain = bool(properties.get("retain"))
@@ -266,64 +268,85 @@ class HubSubscriptions:
             if ttl_ms < 0:
                 return qos
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
-        copies = yield from self._make_deliveries(vhost, user, envelope, message)
+        deliveries = yield from self._make_deliveries(vhost, user, envelope, message)
         if qos and if_full == "refuse":
-            self.mailboxes.check_room(copies)
+            self.mailboxes.check_room(deliveries)
         if retain:
-            retained_message = HubRetainedMessage(vhost, key, user, message, qos) if body else None
-            self._update_retained(vhost, key, position, retained_message)
-        for copy in copies:
-            if copy.qos or not is_repeated:
-                yield from self.mailboxes.put(copy, is_checked=if_full != "drop")
+            retained_message = (
+                HubRetainedMessage(vhost, routing_key, user, message, qos) if body else None
+            )
+            self._update_retained(vhost, routing_key, position, retained_message)
+        for delivery in deliveries:
+            if delivery.qos or not is_repeated:
+                yield from self.mailboxes.put(delivery, is_checked=if_full != "drop")
         return qos
 
     def _update_retained(
-        self, vhost: str, key: str, position: int, retained_message: HubRetainedMessage | None
+        self,
+        vhost: str,
+        routing_key: str,
+        central_position: int,
+        retained_message: HubRetainedMessage | None,
     ) -> None:
         if self._rows.hub != CENTRAL_HUB:
             if self.retained_watches.by_route:
-                routes = [(vhost, binding.key) for binding in self.matching_routes(vhost, key)]
-                self.retained_watches.record_update(routes, key, position, retained_message)
+                routes = [
+                    (vhost, binding.key) for binding in self.matching_routes(vhost, routing_key)
+                ]
+                self.retained_watches.record_update(
+                    routes, routing_key, central_position, retained_message
+                )
         elif retained_message:
             self.retained.put(retained_message)
-        elif old_message := self.retained.get(vhost, key):
+        elif old_message := self.retained.get(vhost, routing_key):
             self.retained.delete(old_message)
 
-    def check_room(self, vhost: str, user: str, data: bytes) -> HubWork[None]:
-        """Raise HUB_FULL if a full subscriber would refuse a serialized record."""
-        copies = yield from self._make_deliveries(
-            vhost, user, decode_message(data)[0], HubMessage(data)
+    def check_room(self, vhost: str, user: str, record: bytes) -> HubWork[None]:
+        """Raise HUB_FULL if a matching subscriber's full backlog would refuse this serialized message.
+
+        Nothing is delivered.
+        """
+        deliveries = yield from self._make_deliveries(
+            vhost, user, decode_message(record)[0], HubMessage(record)
         )
-        self.mailboxes.check_room(copies)
+        self.mailboxes.check_room(deliveries)
 
     def _make_deliveries(
         self, vhost: str, user: str, envelope: Envelope, message: HubMessage
     ) -> HubWork[list[MailboxCopy]]:
         """Return a new delivery of a message for each session or shared subscription that matches it."""
-        key = envelope.routing_key
+        routing_key = envelope.routing_key
         properties = envelope.properties
         qos = int(properties.get("qos", 1))
         retain = bool(properties.get("retain"))
-        copies: dict[HubSession | SharedSubscription, MailboxCopy] = {}
-        for subscription in self._matching_subscriptions(vhost, key):
+        deliveries_by_mailbox: dict[HubSession | SharedSubscription, MailboxCopy] = {}
+        for subscription in self._matching_subscriptions(vhost, routing_key):
             yield
             if isinstance(subscription, SharedSubscription):
-                copies[subscription] = MailboxCopy(subscription, message, qos, retain)
+                deliveries_by_mailbox[subscription] = MailboxCopy(
+                    subscription, message, qos, retain
+                )
                 continue
             session = subscription.session
-            is_own = subscription.no_local and (session.user, session.client_id) == (
+            is_excluded_by_no_local = subscription.no_local and (
+                session.user,
+                session.client_id,
+            ) == (
                 user,
                 properties.get("client_id"),
             )
             if not (
-                is_own or 0 < message.central_position <= subscription.retained_position
+                is_excluded_by_no_local
+                or 0 < message.central_position <= subscription.retained_position
             ) and self._services.may_receive(subscription):
                 # Overlapping subscriptions get one copy, with the highest of their QoS.
-                copy = copies.setdefault(session, MailboxCopy(session, message, 0, False))
-                copy.qos = max(copy.qos, min(qos, subscription.qos))
-                copy.retain |= retain and subscription.retain_as_published
-                copy.identifiers += subscription.identifiers
-        return list(copies.values())
+                delivery = deliveries_by_mailbox.setdefault(
+                    session, MailboxCopy(session, message, 0, False)
+                )
+                delivery.qos = max(delivery.qos, min(qos, subscription.qos))
+                delivery.retain |= retain and subscription.retain_as_published
+                delivery.identifiers += subscription.identifiers
+        return list(deliveries_by_mailbox.values())
 
     def _matching_subscriptions(
         self, vhost: str, key: str

@@ -1,4 +1,4 @@
-"""Holds a message that has reached its subscribers' node, from a hub or from the live relay."""
+"""Holds a decoded message that all of its MQTT, Redis or NATS subscribers on one node share."""
 
 from __future__ import annotations
 
@@ -19,7 +19,10 @@ class DecodedMessage:
     __slots__ = ("_clock", "_expires_at_ms", "body", "encoded", "envelope", "holders", "size_bytes")
 
     def __init__(self, row: MessageRow, clock: Clock) -> None:
-        (self.envelope, self.body), self.size_bytes = decode_message(data := row.record), len(data)
+        (self.envelope, self.body), self.size_bytes = (
+            decode_message(record := row.record),
+            len(record),
+        )
         self._expires_at_ms = row.expires_at_ms
         self._clock = clock
         self.holders = 0

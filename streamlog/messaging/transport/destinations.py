@@ -55,7 +55,10 @@ UNSTORED_BYTES_MAX: Final = 128 << 20
 """The most bytes of published messages that a node has not stored yet. At the limit, publishers wait."""
 MESSAGE_OVERHEAD_BYTES: Final = 200
 REFUSAL_MEMORY_MS: Final = 600_000
-"""How long a refusal is remembered. It exceeds the longest pause of common clients between attempts."""
+"""How long a node remembers that a destination has refused a message.
+
+It is longer than the longest pause that common clients make before they send the message again.
+"""
 
 _LOG = logging.getLogger(__name__)
 
@@ -220,8 +223,12 @@ class DestinationWriters:
         Use it before the next `await`, or it may be discarded.
         """
         if (key := ("stream", "", stream.topic.name)) not in self._non_queue_writers:
-            parts = self._link_services.sending, self._stream_producer_epochs, self._clock
-            self._non_queue_writers[key] = RedisStreamWriter(stream, *parts)
+            writer_dependencies = (
+                self._link_services.sending,
+                self._stream_producer_epochs,
+                self._clock,
+            )
+            self._non_queue_writers[key] = RedisStreamWriter(stream, *writer_dependencies)
         return cast(RedisStreamWriter, self._non_queue_writers[key])
 
     def _new_writer(self, binding: CatalogBinding) -> BatchWriter[bytes]:
@@ -243,9 +250,11 @@ class DestinationWriters:
 
     def discard_idle(self) -> None:
         """Discard the idle writers and links, and forget old refusals."""
-        since_ms = self._clock.monotonic_ms() - REFUSAL_MEMORY_MS
+        cutoff_ms = self._clock.monotonic_ms() - REFUSAL_MEMORY_MS
         self.last_refusal_ms = {
-            key: at_ms for key, at_ms in self.last_refusal_ms.items() if at_ms > since_ms
+            key: refused_at_ms
+            for key, refused_at_ms in self.last_refusal_ms.items()
+            if refused_at_ms > cutoff_ms
         }
         self._non_queue_writers = {
             key: writer for key, writer in self._non_queue_writers.items() if not writer.is_idle

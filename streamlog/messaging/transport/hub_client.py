@@ -1,7 +1,7 @@
-"""Connects one node to each hub, across the hub's failovers.
+"""Connects one node to each MQTT hub, across the hub's failovers.
 
-The operations of all clients travel in order, in one batch at a time, which a hub applies once. A
-second call polls for the hub's notifications.
+The operations of all the node's clients travel in order, one batch at a time, and a hub applies
+each batch only once. A separate long-running call polls for the hub's notifications.
 """
 
 from __future__ import annotations
@@ -34,7 +34,10 @@ from streamlog.serving.error_mapping import from_proto
 
 RETRY_S: Final = 0.05
 RETAINED_FETCHES_MAX: Final = 64
-"""How many pages of retained messages a node passes from the central hub to another at a time."""
+"""How many pages of retained messages a node may be fetching at a time for one hub's subscriptions.
+
+The node reads each page from the central hub, and passes it to the subscriber's hub.
+"""
 CLEANUP_TIMEOUT_S: Final = 3 * LEASE_LAPSED_S
 """How long a node waits for a hub to clean up after deleted users. This is enough for a failover."""
 _EMPTY_RESULT: Final = pb.Result()
@@ -74,9 +77,12 @@ class HubClients(dict[int, "HubClient"]):
         self.directory = directory
         self._client_arguments = (directory, calls, mirror, clock, tasks)
         self.untaken_bytes = 0
-        """The memory of the deliveries that the adapters have yet to take."""
+        """The memory used by MQTT deliveries that have reached this node and wait for their connections."""
         self.has_central_sessions = True
-        """Whether the central hub may still keep sessions from before they were spread."""
+        """Whether the central hub may still keep MQTT sessions from the time when it was the only hub.
+
+        While it may, a connecting client's session is looked for there first.
+        """
 
     def __missing__(self, hub: int) -> HubClient:
         return self.setdefault(hub, HubClient(hub, *self._client_arguments))
@@ -124,12 +130,12 @@ class HubClient:
         self._is_sending = False
         self._is_polling = False
 
-    def add_connection(self, connection: int, client: NotificationReceiver) -> None:
-        """Start passing the hub's notifications for one MQTT connection to `client`.
+    def add_connection(self, connection_number: int, receiver: NotificationReceiver) -> None:
+        """Start passing the hub's notifications for one MQTT connection to `receiver`.
 
         To stop, remove the connection from `connections`.
         """
-        self.connections[connection] = client
+        self.connections[connection_number] = receiver
         if not self._is_polling:
             self._is_polling = True
             self._tasks.start(self._poll_notifications(), "listen to the hub")
@@ -185,19 +191,22 @@ class HubClient:
         """Send this client's hub a batch of messages from a hub on this node, retrying until answered."""
         return await self._send_until_answered(lambda _: request)
 
-    def end_stale_connection(self, connection: int) -> StreamlogError:
-        """Close a connection that has lost its session, so that its client reconnects and repeats."""
+    def end_stale_connection(self, connection_number: int) -> StreamlogError:
+        """Close an MQTT connection that has lost its session, and return the SESSION_TAKEN_OVER error.
+
+        The client then reconnects, and sends its unacknowledged messages again.
+        """
         error = StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")
-        if client := self.connections.get(connection):
-            client.end(error)
+        if receiver := self.connections.get(connection_number):
+            receiver.end(error)
         return error
 
     async def _send_batches(self) -> None:
         while self.pending_operations:
             batch = []
             remaining_bytes = BATCH_BYTES
-            for operation, _, since_ms in islice(self.pending_operations, BATCH_RECORDS):
-                batch.append((operation, since_ms))
+            for operation, _, first_attempt_ms in islice(self.pending_operations, BATCH_RECORDS):
+                batch.append((operation, first_attempt_ms))
                 if (remaining_bytes := remaining_bytes - operation.ByteSize()) <= 0:
                     break
             self._batch_number += 1
@@ -211,9 +220,9 @@ class HubClient:
     def _build_batch_request(
         self, batch: list[tuple[pb.Operation, float]], is_repeated: bool
     ) -> pb.TellRequest:
-        for operation, since_ms in batch:
+        for operation, first_attempt_ms in batch:
             if operation.HasField("connect"):
-                operation.connect.waited_ms = int(self._clock.monotonic_ms() - since_ms)
+                operation.connect.waited_ms = int(self._clock.monotonic_ms() - first_attempt_ms)
             if is_repeated:
                 operation.is_repeated = True
         return pb.TellRequest(

@@ -74,11 +74,15 @@ class HubDirectory:
 
     def home_hub_of(self, vhost: str, user: str, client_id: str) -> int:
         """Return the number of the hub that stores a new MQTT session of this user and client id."""
-        count = len(self.hub_numbers) - 1
-        return 1 + partition_of(f"{vhost}\0{user}\0{client_id}", count) if count else CENTRAL_HUB
+        session_partition_count = len(self.hub_numbers) - 1
+        return (
+            1 + partition_of(f"{vhost}\0{user}\0{client_id}", session_partition_count)
+            if session_partition_count
+            else CENTRAL_HUB
+        )
 
     def hub_number_of_partition(self, partition: LocalPartition) -> int:
-        """Return the hub that runs on a partition."""
+        """Return the number of the MQTT hub whose log is this partition."""
         topic = self._sessions_topic.known_topic
         return (
             partition.number + 1 if topic and topic.topic_id == partition.topic_id else CENTRAL_HUB

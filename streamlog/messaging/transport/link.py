@@ -58,7 +58,7 @@ class LinkConsumer(Protocol):
         Both are running totals since the link attached to the queue's current host.
         """
 
-    def drop_duplicates(self, messages: Container[bytes]) -> None:
+    def drop_duplicates(self, message_keys: Container[bytes]) -> None:
         """Discard any waiting duplicates of these messages, which a client has already acknowledged."""
 
     def on_cancelled(self) -> None:
@@ -98,8 +98,8 @@ class QueueLink(BatchWriter[bytes]):
         self._why_detached = f"the node of queue {queue.name!r} does not answer"
         self._pending_calls: dict[int, asyncio.Future[pb.CarryResponse]] = {}
         self._unsettled_receipts: dict[bytes, None] = {}
-        self._possibly_redelivered: set[bytes] = set()
-        """The receipts that were unsettled when the link broke.
+        self._possibly_redelivered_receipts: set[bytes] = set()
+        """The receipts of the deliveries that were unsettled when the link to the queue's host broke.
 
         The host may send these messages again.
         """
@@ -159,16 +159,16 @@ class QueueLink(BatchWriter[bytes]):
         self.consumers[subscriber.registration.id] = subscriber
 
     async def store_in_transaction(
-        self, writer: Writer, sequence: int, records: Sequence[bytes]
+        self, writer: Writer, first_sequence: int, records: Sequence[bytes]
     ) -> int:
         """Add a batch to a transaction, and return the queue's length. Raises StreamlogError."""
         batch = pb.Publish(transactional_id=writer.transactional_id, records=records)
         batch.producer_id = writer.producer.producer_id
         batch.epoch = writer.producer.epoch
-        batch.sequence = sequence
+        batch.sequence = first_sequence
         if (response := await self.call(None, publish=batch)).HasField("refusal"):
             raise from_proto(response.refusal)
-        return max(response.length, sequence + len(records))
+        return max(response.length, first_sequence + len(records))
 
     @property
     def _can_deduplicate(self) -> bool:
@@ -232,13 +232,13 @@ class QueueLink(BatchWriter[bytes]):
         if request.call:  # A host on this node may still have the earlier attempt.
             request = pb.CarryRequest.FromString(request.SerializeToString())
         request.link, request.call = self._link_id, next(self._services.ids)
-        answer = self._pending_calls[request.call] = self._loop.create_future()
+        response_future = self._pending_calls[request.call] = self._loop.create_future()
         self._transport.send(request)
         try:
-            response: pb.CarryResponse = await answer
+            response: pb.CarryResponse = await response_future
         except asyncio.CancelledError:
-            if not answer.cancelled():
-                self._dispatch_deliveries(answer.result())
+            if not response_future.cancelled():
+                self._dispatch_deliveries(response_future.result())
             raise
         if response.HasField("error"):
             raise from_proto(response.error)
@@ -261,10 +261,10 @@ class QueueLink(BatchWriter[bytes]):
             getattr(update, outcome).extend(receipts)
             for receipt in receipts:
                 self._unsettled_receipts.pop(receipt, None)
-            if self._possibly_redelivered and (
-                redelivered_receipts := self._possibly_redelivered.intersection(receipts)
+            if self._possibly_redelivered_receipts and (
+                redelivered_receipts := self._possibly_redelivered_receipts.intersection(receipts)
             ):
-                self._possibly_redelivered -= redelivered_receipts
+                self._possibly_redelivered_receipts -= redelivered_receipts
                 if outcome == "acknowledged":
                     self._drop_duplicates(
                         message_keys := set(map(message_key_of, redelivered_receipts))
@@ -280,24 +280,24 @@ class QueueLink(BatchWriter[bytes]):
 
         The result is False if the queue's host has already taken the message back.
         """
-        answer = self._loop.create_future()
+        confirmation = self._loop.create_future()
         if self.failure is None:
-            self._awaited_settlements[settlement.receipt] = settlement, answer
+            self._awaited_settlements[settlement.receipt] = settlement, confirmation
             update = self._current_update()
             update.number = update.number or next(self._services.ids)
             update.verdicts.append(settlement)
         else:
-            answer.set_result(False)
-        return answer
+            confirmation.set_result(False)
+        return confirmation
 
     def _resolve_settlements(self, receipts: Sequence[bytes], *, is_committed: bool) -> None:
         """Complete the futures that `settle_with_confirmation` returned for these deliveries."""
         for receipt in filter(self._awaited_settlements.__contains__, receipts):
             self._unsettled_receipts.pop(receipt, None)
-            if not (answer := self._awaited_settlements.pop(receipt)[1]).done():
-                answer.set_result(is_committed)
+            if not (confirmation := self._awaited_settlements.pop(receipt)[1]).done():
+                confirmation.set_result(is_committed)
 
-    def call_when_confirmed(self, call: Callable[[], None]) -> None:
+    def call_when_confirmed(self, callback: Callable[[], None]) -> None:
         """Call a function once the queue's host has committed the settlements made so far.
 
         The function is not called if the link ends first.
@@ -305,23 +305,23 @@ class QueueLink(BatchWriter[bytes]):
         if self.failure is None:
             update = self._current_update()
             update.number = update.number or next(self._services.ids)
-            self._callbacks_by_update.setdefault(update.number, []).append(call)
+            self._callbacks_by_update.setdefault(update.number, []).append(callback)
 
-    def renew_credit(self, subscriber: LinkConsumer) -> None:
+    def renew_credit(self, consumer: LinkConsumer) -> None:
         """Include a consumer's current credit in the next update to the host."""
         if self.failure is None:
-            self._consumers_to_credit[subscriber.registration.id] = None
+            self._consumers_to_credit[consumer.registration.id] = None
             self._current_update()
 
-    def unsubscribe(self, subscriber: LinkConsumer) -> None:
+    def unsubscribe(self, consumer: LinkConsumer) -> None:
         """Remove a consumer. Messages that are on their way to it return to the queue."""
-        self.consumers.pop(subscriber.registration.id, None)
+        self.consumers.pop(consumer.registration.id, None)
         if self.failure is None:
             update = self._current_update()
-            update.cancelled.append(subscriber.registration.id)
-            if token := subscriber.registration.session_token:
+            update.cancelled.append(consumer.registration.id)
+            if session_token := consumer.registration.session_token:
                 update.number = update.number or next(self._services.ids)
-                update.released.append(token)
+                update.released.append(session_token)
 
     def _current_update(self) -> pb.Update:
         if self._pending_update is None:
@@ -362,30 +362,30 @@ class QueueLink(BatchWriter[bytes]):
     async def _attach(self) -> None:
         """Attach to the queue's current host, and resend the consumers and unconfirmed settlements."""
         try:
-            transport, member = await self._services.connect(self.queue)
+            transport, member_id = await self._services.connect(self.queue)
         except StreamlogError as error:
             self._why_detached = error.message
             raise self.failure or error from None
         if self.failure:
             raise self.failure
         self._send_update()
-        attach = pb.Attach(
+        attach_request = pb.Attach(
             vhost=self.queue.vhost,
             queue=self.queue.name,
             queue_id=self.queue.queue_id,
-            member=member,
+            member=member_id,
             consumers=[consumer.registration for consumer in self.consumers.values()],
             held=list(self._unsettled_receipts),
         )
-        self._possibly_redelivered = set(self._unsettled_receipts)
+        self._possibly_redelivered_receipts = set(self._unsettled_receipts)
         if self._awaited_settlements and not self._unconfirmed_updates:
             self._unconfirmed_updates.append(pb.Update(number=next(self._services.ids)))
         for update in self._unconfirmed_updates:
             del update.verdicts[:]
-            attach.held.extend(
+            attach_request.held.extend(
                 [*update.acknowledged, *update.requeued, *update.rejected, *update.unseen]
             )
-            attach.held.extend(update.returned)
+            attach_request.held.extend(update.returned)
         for (
             settlement,
             _,
@@ -393,9 +393,13 @@ class QueueLink(BatchWriter[bytes]):
             self._unconfirmed_updates[0].verdicts.append(settlement)
         self._transport, self._link_id = transport, next(self._services.ids)
         transport.links[self._link_id] = self._on_response
-        transport.send(pb.CarryRequest(link=self._link_id, call=self._link_id, attach=attach))
-        grants = [consumer.current_credit(is_new_link=True) for consumer in self.consumers.values()]
-        for update in (*self._unconfirmed_updates, pb.Update(credits=grants)):
+        transport.send(
+            pb.CarryRequest(link=self._link_id, call=self._link_id, attach=attach_request)
+        )
+        consumer_credits = [
+            consumer.current_credit(is_new_link=True) for consumer in self.consumers.values()
+        ]
+        for update in (*self._unconfirmed_updates, pb.Update(credits=consumer_credits)):
             transport.send(pb.CarryRequest(link=self._link_id, update=update))
         await self._change_signal.wait_until(lambda: self._is_attached or self._transport is None)
         if not self._is_attached:
@@ -409,11 +413,11 @@ class QueueLink(BatchWriter[bytes]):
         self._link_id = 0
         self._is_attached = False
         self._why_detached = error.message
-        calls = self._pending_calls
+        pending_calls = self._pending_calls
         self._pending_calls = {}
-        for answer in calls.values():
-            if not answer.done():
-                answer.set_result(pb.CarryResponse())
+        for response_future in pending_calls.values():
+            if not response_future.done():
+                response_future.set_result(pb.CarryResponse())
         self._change_signal.notify()
 
     def _on_response(self, response: pb.CarryResponse) -> None:
@@ -446,7 +450,7 @@ class QueueLink(BatchWriter[bytes]):
 
     def _dispatch_deliveries(self, response: pb.CarryResponse) -> None:
         for delivery in response.deliveries:
-            if subscriber := self.consumers.get(delivery.consumer):
-                subscriber.on_delivery(delivery)
+            if consumer := self.consumers.get(delivery.consumer):
+                consumer.on_delivery(delivery)
             else:
                 self.settle(delivery.receipts[:], "unseen")

@@ -16,7 +16,7 @@ from replication.tasks import TaskOwner
 from replication.types import NodeId
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.partitions.leader_calls import (
-    PING_S,
+    LEADER_PING_INTERVAL_S,
     PartitionLeaderCalls,
     ProtobufOutbox,
     leader_unavailable_error,
@@ -67,9 +67,9 @@ class LinkTransports:
     ) -> None:
         self._node_id = node_id
         self._calls = calls
-        self._accept = accept
+        self._make_server_end = accept
         self._tasks = tasks
-        self._by_node: dict[int, LinkTransport] = {}
+        self._transports_by_node: dict[int, LinkTransport] = {}
 
     def service(self) -> Service:
         """Return the service that other nodes call."""
@@ -77,15 +77,15 @@ class LinkTransports:
 
     def to_node(self, node_id: int) -> LinkTransport:
         """Return the transport to a node, which may be this one. Raises LEADER_NOT_AVAILABLE."""
-        if node_id not in self._by_node:
+        if node_id not in self._transports_by_node:
             transport = LinkTransport()
             if node_id == self._node_id:
-                soon = asyncio.get_running_loop().call_soon
+                call_soon = asyncio.get_running_loop().call_soon
 
                 def respond(response: pb.CarryResponse) -> None:
-                    soon(transport.receive, response)
+                    call_soon(transport.receive, response)
 
-                transport.send = self._accept(respond).receive
+                transport.send = self._make_server_end(respond).receive
             elif channel := self._calls.connect(NodeId(node_id)):
                 transport.send = (requests := ProtobufOutbox()).put
                 self._tasks.start(
@@ -93,8 +93,8 @@ class LinkTransports:
                 )
             else:
                 raise leader_unavailable_error(f"the address of node {node_id} is not known")
-            self._by_node[node_id] = transport
-        return self._by_node[node_id]
+            self._transports_by_node[node_id] = transport
+        return self._transports_by_node[node_id]
 
     async def _run_client_stream(
         self,
@@ -105,7 +105,7 @@ class LinkTransports:
     ) -> None:
         async def ping() -> None:
             while True:
-                await asyncio.sleep(PING_S)
+                await asyncio.sleep(LEADER_PING_INTERVAL_S)
                 requests.put(pb.CarryRequest())
 
         ping_task = self._tasks.start(ping(), "ping")
@@ -116,17 +116,17 @@ class LinkTransports:
                 reader = receive_until_silent(stream, lambda data: transport.receive(decode(data)))
                 await run_duplex(reader, requests.drain(stream), drain=False)
         finally:
-            del self._by_node[node_id]
+            del self._transports_by_node[node_id]
             if ping_task is not None:
                 ping_task.cancel()
             error = to_proto(leader_unavailable_error(f"node {node_id} does not answer"))
-            for link in list(transport.links):
-                transport.receive(pb.CarryResponse(link=link, error=error))
+            for link_id in list(transport.links):
+                transport.receive(pb.CarryResponse(link=link_id, error=error))
             await channel.close()
 
     async def _serve_stream(self, stream: ServerStream) -> None:
         responses = ProtobufOutbox()
-        server_end = self._accept(responses.put)
+        server_end = self._make_server_end(responses.put)
 
         def take(data: bytes) -> None:
             if (request := parse(pb.CarryRequest, data)).link:

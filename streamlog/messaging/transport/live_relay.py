@@ -1,17 +1,16 @@
-"""Carries messages from the node of their publisher to the live subscriptions of all nodes.
+"""Carries Redis and NATS messages from their publisher's node to the live subscriptions of all nodes.
 
 A batch is sent once to each node that has subscribers for some of it, and the next batch waits for
-the answers. That keeps the order, and slows publishers down to the pace of the nodes, but not of the
-subscribers.
+the answers. That keeps the order, and slows publishers down to the pace of the nodes, but not of
+the subscribers. If all subscribers are on the publisher's node and no earlier batch is under way,
+they get a small batch at once, without a task or an answer.
 
-If all subscribers are on the publisher's node and no earlier batch is under way, they get a small batch at
-once, without a task or an answer.
-
-A group with members on several nodes divides the batch into consecutive parts, one for each node.
+For a NATS queue group with members on several nodes, the batch is divided into consecutive parts,
+one for each node. A *route* is the catalog's entry for the identical subscriptions of one node.
 
 Invariants:
-- A message is sent again only to a group whose chosen node says that nobody took it.
-- A route gets no message while an earlier one may still be sent again to it, so it sees them in order.
+- A message is sent again only to a queue group whose chosen node says that nobody took it.
+- A route gets no message while an earlier one may still be resent to it, so it sees them in order.
 """
 
 from __future__ import annotations
@@ -42,16 +41,26 @@ from streamlog.v1.record_pb2 import Record
 STEPS_PER_YIELD: Final = 2_000
 """The event loop gets a turn after about this many deliveries, or matching routes."""
 NODE_BYTES_MAX: Final = 256 << 20
-"""When more than this waits for a node's subscribers, those that are furthest behind are closed."""
+"""The most bytes that may wait for all Redis and NATS subscribers of one node.
+
+Above this limit, the subscribers that are furthest behind are disconnected.
+"""
 GROUP_PARTS_MAX: Final = 16
 """The most parts into which a queue group's share of a batch is split. Each costs a round trip."""
 CUT_OFF_CHECKS: Final = 3
 """How many checks in a row must find the node cut off before its subscribers are closed."""
 _FIRST_BATCH_LINK_ID: Final = 1 << 62
-"""The first link id for batches of live messages. Each batch has its own, above those of queues."""
+"""The first of the link ids that identify batches of Redis and NATS messages between nodes.
 
-_Copy = tuple[int, list[LiveRoute]]
-"""The index of a record, and the routes of which exactly one should get it. The last is tried first."""
+Each batch gets its own id. The ids lie above those of links to queues, which share the transport.
+"""
+
+_LiveDelivery = tuple[int, list[LiveRoute]]
+"""One delivery of a Redis or NATS message: its index in the batch, and the candidate routes for it.
+
+A route stands for the identical subscriptions on one node. Exactly one of the routes should get the
+message, and the last in the list is tried first.
+"""
 
 
 def slow_subscriber_error(reason: str) -> StreamlogError:
@@ -101,24 +110,28 @@ class LiveRelay:
     # At the publisher's node.
 
     def try_deliver_locally(self, vhost: str, records: Sequence[bytes]) -> bool:
-        """Offer records to their subscribers right now, and return True, or else do nothing.
+        """Deliver records to their Redis and NATS subscribers at once if possible, and return whether it was.
 
-        That is possible if the subscribers are few, all are on this node, and no group needs a choice
-        between several routes. The caller must have no `broadcast` under way.
+        It is possible if the subscribers are few, all are on this node, and no queue group needs a choice
+        between several routes. Otherwise nothing is delivered. The caller must have no `broadcast` under
+        way.
         """
         local_routes = list[tuple[LocalRoute, int]]()
         delivery_count = 0
-        for index, data in enumerate(records):
-            groups = set[str]()
-            key = to_text(Record.FromString(data).key)
-            for entry in self._mirror.topology.live_routes(vhost, key):
-                if (route := self.routes.by_number.get(entry.number)) is None:
+        for index, record in enumerate(records):
+            queue_groups = set[str]()
+            key = to_text(Record.FromString(record).key)
+            for route_entry in self._mirror.topology.live_routes(vhost, key):
+                if (route := self.routes.by_number.get(route_entry.number)) is None:
                     return False
-                delivery_count += 1 if entry.group else len(route.subscriptions)
-                if delivery_count >= self._deliveries_until_yield or entry.group in groups:
+                delivery_count += 1 if route_entry.group else len(route.subscriptions)
+                if (
+                    delivery_count >= self._deliveries_until_yield
+                    or route_entry.group in queue_groups
+                ):
                     return False
-                if entry.group:
-                    groups.add(entry.group)
+                if route_entry.group:
+                    queue_groups.add(route_entry.group)
                 local_routes.append((route, index))
         for _ in self._offer_in_steps(records, local_routes, []):
             pass
@@ -126,46 +139,54 @@ class LiveRelay:
 
     async def broadcast(self, vhost: str, records: Sequence[bytes]) -> int:
         """Send records to their subscribers on all nodes, and return how many may have been lost."""
-        copies = list[_Copy]()
+        deliveries = list[_LiveDelivery]()
         step_count = 0
         lost_count = 0
         fallback_route_numbers = set[int]()
-        start = self._random.random()
+        random_offset = self._random.random()
         if self._unreachable_nodes:
             self._unreachable_nodes.difference_update(self._live_nodes())
-        for index, data in enumerate(records):
-            groups: dict[str, list[LiveRoute]] = {}
-            choices: list[list[LiveRoute]] = []
+        for index, record in enumerate(records):
+            routes_by_queue_group: dict[str, list[LiveRoute]] = {}
+            candidate_route_lists: list[list[LiveRoute]] = []
             for route in self._mirror.topology.live_routes(
-                vhost, to_text(Record.FromString(data).key)
+                vhost, to_text(Record.FromString(record).key)
             ):
                 step_count += 1
                 if route.node in self._unreachable_nodes:
                     lost_count += 0 if route.group else 1
                 elif not route.group:
-                    choices.append([route])
-                elif not self._has_only_publisher(route, data):
-                    groups.setdefault(route.group, []).append(route)
-            if groups:
-                point = (start + index * GROUP_PARTS_MAX // len(records) / GROUP_PARTS_MAX) % 1
-                choices += [
-                    _rotate_by_weight(group_routes, point) for group_routes in groups.values()
+                    candidate_route_lists.append([route])
+                elif not self._has_only_publisher(route, record):
+                    routes_by_queue_group.setdefault(route.group, []).append(route)
+            if routes_by_queue_group:
+                selection_fraction = (
+                    random_offset + index * GROUP_PARTS_MAX // len(records) / GROUP_PARTS_MAX
+                ) % 1
+                candidate_route_lists += [
+                    _rotate_by_weight(group_routes, selection_fraction)
+                    for group_routes in routes_by_queue_group.values()
                 ]
-                if any(candidates[-1].number in fallback_route_numbers for candidates in choices):
-                    lost_count += await self._send_to_routes(records, copies)
-                    copies = []
+                if any(
+                    candidates[-1].number in fallback_route_numbers
+                    for candidates in candidate_route_lists
+                ):
+                    lost_count += await self._send_to_routes(records, deliveries)
+                    deliveries = []
                     fallback_route_numbers = set()
                 fallback_route_numbers.update(
-                    route.number for candidates in choices for route in candidates[:-1]
+                    route.number
+                    for candidates in candidate_route_lists
+                    for route in candidates[:-1]
                 )
-            copies += [(index, candidates) for candidates in choices]
+            deliveries += [(index, candidates) for candidates in candidate_route_lists]
             if step_count >= STEPS_PER_YIELD:
-                lost_count += await self._send_to_routes(records, copies)
-                copies = []
+                lost_count += await self._send_to_routes(records, deliveries)
+                deliveries = []
                 fallback_route_numbers = set()
                 step_count = 0
                 await asyncio.sleep(0)
-        return lost_count + await self._send_to_routes(records, copies)
+        return lost_count + await self._send_to_routes(records, deliveries)
 
     def _has_only_publisher(self, entry: LiveRoute, record: bytes) -> bool:
         """Return whether all subscribers of a route are the message's publisher, with NATS's no-echo.
@@ -183,46 +204,52 @@ class LiveRelay:
             for client_id in no_echo_client_ids
         )
 
-    async def _send_to_routes(self, records: Sequence[bytes], copies: list[_Copy]) -> int:
+    async def _send_to_routes(
+        self, records: Sequence[bytes], deliveries: list[_LiveDelivery]
+    ) -> int:
         lost_count = 0
-        while copies:
-            copies_by_node: dict[int, list[_Copy]] = {}
-            for copy in copies:
-                copies_by_node.setdefault(copy[1][-1].node, []).append(copy)
+        while deliveries:
+            deliveries_by_node: dict[int, list[_LiveDelivery]] = {}
+            for delivery in deliveries:
+                deliveries_by_node.setdefault(delivery[1][-1].node, []).append(delivery)
             response_futures = [
-                self._send_to_node(node, _build_live_batch(records, node_copies))
-                for node, node_copies in copies_by_node.items()
+                self._send_to_node(node, _build_live_batch(records, node_deliveries))
+                for node, node_deliveries in deliveries_by_node.items()
             ]
-            copies = []
-            for (node, sent_copies), response_future in zip(
-                copies_by_node.items(), response_futures, strict=True
+            deliveries = []
+            for (node, sent_deliveries), response_future in zip(
+                deliveries_by_node.items(), response_futures, strict=True
             ):
                 if (response := await response_future).HasField("error"):
                     self._unreachable_nodes.add(node)
-                    lost_count += len(sent_copies)
-                missed_copies = (sent_copies[position] for position in response.missed)
-                copies += [
-                    (index, routes[:-1]) for index, routes in missed_copies if len(routes) > 1
+                    lost_count += len(sent_deliveries)
+                missed_deliveries = (
+                    sent_deliveries[delivery_index] for delivery_index in response.missed
+                )
+                deliveries += [
+                    (index, routes[:-1]) for index, routes in missed_deliveries if len(routes) > 1
                 ]
-            copies.sort()
+            deliveries.sort()
         return lost_count
 
     def _send_to_node(self, node_id: int, batch: pb.LiveBatch) -> asyncio.Future[pb.CarryResponse]:
-        answer: asyncio.Future[pb.CarryResponse] = asyncio.get_running_loop().create_future()
+        response_future: asyncio.Future[pb.CarryResponse] = (
+            asyncio.get_running_loop().create_future()
+        )
         try:
-            wire, link = self._transports.to_node(node_id), next(self._link_ids)
+            transport, link_id = self._transports.to_node(node_id), next(self._link_ids)
         except StreamlogError:
-            answer.set_result(pb.CarryResponse(error={}))
-            return answer
+            response_future.set_result(pb.CarryResponse(error={}))
+            return response_future
 
         def answered(response: pb.CarryResponse) -> None:
-            del wire.links[link]
-            if not answer.done():
-                answer.set_result(response)
+            del transport.links[link_id]
+            if not response_future.done():
+                response_future.set_result(response)
 
-        wire.links[link] = answered
-        wire.send(pb.CarryRequest(link=link, live=batch))
-        return answer
+        transport.links[link_id] = answered
+        transport.send(pb.CarryRequest(link=link_id, live=batch))
+        return response_future
 
     # At the subscribers' node.
 
@@ -230,13 +257,13 @@ class LiveRelay:
         """Deliver a batch of messages to this node's subscribers, and then answer the sending node."""
         batch = request.live
         routes = map(self.routes.by_number.get, batch.routes)
-        missed_positions = list[int]()
+        missed_delivery_indexes = list[int]()
         steps = self._offer_in_steps(
-            batch.records, zip(routes, batch.indexes, strict=True), missed_positions
+            batch.records, zip(routes, batch.indexes, strict=True), missed_delivery_indexes
         )
 
         def answer() -> None:
-            respond(pb.CarryResponse(link=request.link, missed=missed_positions))
+            respond(pb.CarryResponse(link=request.link, missed=missed_delivery_indexes))
 
         async def finish() -> None:
             for _ in steps:
@@ -251,24 +278,25 @@ class LiveRelay:
     def _offer_in_steps(
         self,
         records: Sequence[bytes],
-        copies: Iterable[tuple[LocalRoute | None, int]],
-        missed_positions: list[int],
+        deliveries: Iterable[tuple[LocalRoute | None, int]],
+        missed_delivery_indexes: list[int],
     ) -> Iterator[bool]:
-        """Offer each route the record with its index, and yield True when the event loop needs a turn.
+        """Deliver records to this node's live subscriptions, and yield True when the event loop needs a turn.
 
-        The positions of the copies that found no route, or no member of a group, are added to
-        `missed_positions`.
+        Each item of `deliveries` has a route, which is a set of identical subscriptions, and the index of the
+        record for it. If the route no longer exists, or no member of its queue group accepts the record,
+        the item's own index is added to `missed_delivery_indexes`.
         """
         messages = [DecodedMessage(MessageRow(record=record), self._clock) for record in records]
-        for position, (route, index) in enumerate(copies):
+        for delivery_index, (route, index) in enumerate(deliveries):
             if route is None:
-                missed_positions.append(position)
+                missed_delivery_indexes.append(delivery_index)
                 continue
             for subscription in (None,) if route.entry.group else list(route.subscriptions):
                 if subscription is not None:
                     subscription.recipient.offer(subscription, messages[index])
                 elif not _offer_round_robin(route, messages[index]):
-                    missed_positions.append(position)
+                    missed_delivery_indexes.append(delivery_index)
                 self._deliveries_until_yield -= 1
                 if self._deliveries_until_yield <= 0:
                     self._close_slowest_if_full()
@@ -312,23 +340,27 @@ class LiveWriter(BatchWriter[bytes]):
         return {}
 
 
-def _rotate_by_weight(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
+def _rotate_by_weight(routes: list[LiveRoute], selection_fraction: float) -> list[LiveRoute]:
     """Choose one of a queue group's routes, and return the list rotated so that it comes last.
 
-    `point` is a number between 0 and 1 that makes the choice. Each route has a share of that range in
+    `selection_fraction` is a number between 0 and 1 that makes the choice. Each route has a share of that range in
     proportion to its number of subscribers.
     """
     cumulative_weights = list(accumulate(route.subscribers for route in routes))
-    split_index = bisect_right(cumulative_weights, point * cumulative_weights[-1]) + 1
+    split_index = bisect_right(cumulative_weights, selection_fraction * cumulative_weights[-1]) + 1
     return routes[split_index:] + routes[:split_index]
 
 
-def _build_live_batch(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
-    positions: dict[int, int] = {}
-    indexes = [positions.setdefault(index, len(positions)) for index, _ in copies]
-    route_numbers = [routes[-1].number for _, routes in copies]
+def _build_live_batch(records: Sequence[bytes], deliveries: list[_LiveDelivery]) -> pb.LiveBatch:
+    new_indexes_by_old: dict[int, int] = {}
+    indexes = [
+        new_indexes_by_old.setdefault(index, len(new_indexes_by_old)) for index, _ in deliveries
+    ]
+    route_numbers = [routes[-1].number for _, routes in deliveries]
     return pb.LiveBatch(
-        records=[records[index] for index in positions], indexes=indexes, routes=route_numbers
+        records=[records[index] for index in new_indexes_by_old],
+        indexes=indexes,
+        routes=route_numbers,
     )
 
 

@@ -1,4 +1,4 @@
-"""Keeps the live subscriptions of one node, and makes the catalog agree with them.
+"""Keeps one node's Redis and NATS subscriptions, and lists them in the messaging catalog.
 
 Identical subscriptions share one *route*, which is one entry of the catalog with their count.
 
@@ -29,8 +29,11 @@ from streamlog.model.shares import SharedLimit
 SUBSCRIPTIONS_MAX: Final = 200_000
 ROUTES_MAX: Final = 50_000
 GLOB_WEIGHT: Final = 200
-"""A glob counts as this many routes, because every node tests it against every message."""
-COMMANDS_AT_ONCE: Final = 200
+"""How many ordinary subscription entries one Redis glob pattern counts as against ROUTES_MAX.
+
+A glob is expensive, because every node tests it against every message.
+"""
+CONCURRENT_CATALOG_COMMANDS_MAX: Final = 200
 
 
 class LiveRecipient(Protocol):
@@ -65,7 +68,7 @@ class LiveSubscription:
     route: LocalRoute
     tag: Any = None
     received: int = 0
-    """The number of messages so far, including those that the adapter has not taken."""
+    """How many messages this subscription has received, including those that still wait to be sent."""
     messages_max: float = inf
 
 
@@ -80,14 +83,18 @@ class LocalRoutes:
         self._random = random
         self._tasks = tasks
         self.by_number: dict[int, LocalRoute] = {}
-        self._by_identity: dict[tuple[object, ...], LocalRoute] = {}
+        self._routes_by_identity: dict[tuple[object, ...], LocalRoute] = {}
         self.subscription_limit = SharedLimit(SUBSCRIPTIONS_MAX)
         self._route_limit = SharedLimit(ROUTES_MAX)
-        self._changed: dict[LocalRoute, None] = {}
+        self._changed_routes: dict[LocalRoute, None] = {}
         self.unannounced = LiveRouteIndex()
-        """The routes of all virtual hosts whose first subscription the catalog may not have yet."""
+        """An index of this node's new subscription entries that the messaging catalog may not have yet.
+
+        It covers all virtual hosts.
+        """
         self.edit_count = self.announced_edit_count = 0
-        """The number of changes so far, and how many of them every node knows."""
+        """How often this node's subscriptions have changed, and how many of those changes every node knows.
+        """
         self.progress = ChangeSignal()
         mirror.watchers.append(self._on_catalog_change)
 
@@ -98,12 +105,12 @@ class LocalRoutes:
         caller = self._mirror.caller
         entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
         _check_room(self.subscription_limit, to.user, 1, "subscriptions")
-        if (route := self._by_identity.get(entry.identity)) is None:
+        if (route := self._routes_by_identity.get(entry.identity)) is None:
             limit_description = "different subscriptions, in which a pattern counts several times"
             _check_room(self._route_limit, to.user, _route_weight(entry), limit_description)
             self._route_limit.take(to.user, _route_weight(entry))
             route = LocalRoute(entry._replace(number=self._random.getrandbits(64)))
-            self._by_identity[entry.identity] = self.by_number[route.entry.number] = route
+            self._routes_by_identity[entry.identity] = self.by_number[route.entry.number] = route
         if not (route.subscriptions or route.is_unannounced):
             route.is_unannounced = True
             self.unannounced.add(route.entry)
@@ -121,17 +128,20 @@ class LocalRoutes:
     def _announce_soon(self, route: LocalRoute) -> None:
         if self.announced_edit_count == self.edit_count:
             self._tasks.start(self._announce_all(), "announce live subscriptions")
-        self._changed[route] = None
+        self._changed_routes[route] = None
         self.edit_count += 1
 
     async def _announce_all(self) -> None:
-        while self._changed:
-            routes = list(self._changed)
+        while self._changed_routes:
+            routes = list(self._changed_routes)
             edit_count = self.edit_count
-            self._changed = {}
-            for start_index in range(0, len(routes), COMMANDS_AT_ONCE):
+            self._changed_routes = {}
+            for start_index in range(0, len(routes), CONCURRENT_CATALOG_COMMANDS_MAX):
                 await asyncio.gather(
-                    *map(self._announce, routes[start_index : start_index + COMMANDS_AT_ONCE])
+                    *map(
+                        self._announce,
+                        routes[start_index : start_index + CONCURRENT_CATALOG_COMMANDS_MAX],
+                    )
                 )
             self.announced_edit_count = edit_count
             self.progress.notify()
@@ -145,8 +155,8 @@ class LocalRoutes:
         if route.is_unannounced and (entry.subscribers or not route.subscriptions):
             route.is_unannounced = False
             self.unannounced.remove(route.entry)
-        if not entry.subscribers and route not in self._changed:
-            del self._by_identity[entry.identity], self.by_number[entry.number]
+        if not entry.subscribers and route not in self._changed_routes:
+            del self._routes_by_identity[entry.identity], self.by_number[entry.number]
             self._route_limit.release(entry.owner, _route_weight(entry))
 
     def _on_catalog_change(
@@ -162,7 +172,11 @@ def _route_weight(entry: LiveRoute) -> int:
     return {GLOB: GLOB_WEIGHT, WORDS: 1 + entry.key.count(".")}.get(entry.kind, 1)
 
 
-def _check_room(shares: SharedLimit, user: str, amount: int, limit_description: str) -> None:
-    if not shares.may_take(user, amount):
-        error_message = f"the node has reached its limit of {shares.limit:,} {limit_description}"
-        raise StreamlogError(Reason.CATALOG_FULL, error_message + shares.describe_user_share(user))
+def _check_room(shared_limit: SharedLimit, user: str, amount: int, limit_description: str) -> None:
+    if not shared_limit.may_take(user, amount):
+        error_message = (
+            f"the node has reached its limit of {shared_limit.limit:,} {limit_description}"
+        )
+        raise StreamlogError(
+            Reason.CATALOG_FULL, error_message + shared_limit.describe_user_share(user)
+        )

@@ -1,7 +1,8 @@
-"""Reads, appends to, counts and trims one stream from any node, through the cache that queues use.
+"""Reads, appends to, counts and trims one Redis stream from any node, through the queues' read cache.
 
-An entry's id is its record's append time and offset. A partition's append time does not go back, so
-ids rise. Producers' own timestamps may go back, so the ids of such a topic all have one time.
+An entry's id is its record's append time and offset. A partition's append time never decreases, so
+the ids rise. Producers' own timestamps may decrease, so in a topic that keeps those, all ids have
+the same fixed time.
 
 Readers see what a `read_committed` consumer sees. Permissions are checked in `streams`. Every
 method waits through a failover, and raises StreamlogError, such as UNKNOWN_TOPIC after a deletion.
@@ -61,8 +62,10 @@ class StreamTrim(NamedTuple):
 
     def may_remove(self, bounds: StreamBounds) -> bool:
         """Return whether a stream with these offsets is long enough for this trim to remove entries."""
-        surplus = bounds.end - bounds.start - (self.keep if isinstance(self.keep, int) else 0)
-        return surplus >= (1 if self.is_exact or self.keep == 0 else APPROXIMATE_TRIM_MIN)
+        removable_count = (
+            bounds.end - bounds.start - (self.keep if isinstance(self.keep, int) else 0)
+        )
+        return removable_count >= (1 if self.is_exact or self.keep == 0 else APPROXIMATE_TRIM_MIN)
 
 
 class TopicStream:
@@ -107,10 +110,14 @@ class TopicStream:
 
     async def read_bounds(self) -> StreamBounds:
         """Return the stream's first and end offsets, including every append and trim confirmed so far."""
-        read = await self.retrying(partial(self._topic_access.bounds, self.partition))
-        end = min(read.end, read.held_at) if read.HasField("held_at") else read.end
-        has_gaps = read.has_holes or not self.topic.slot_bits
-        return StreamBounds(read.start, max(read.start, end), has_gaps)
+        partition_bounds = await self.retrying(partial(self._topic_access.bounds, self.partition))
+        end = (
+            min(partition_bounds.end, partition_bounds.held_at)
+            if partition_bounds.HasField("held_at")
+            else partition_bounds.end
+        )
+        has_gaps = partition_bounds.has_holes or not self.topic.slot_bits
+        return StreamBounds(partition_bounds.start, max(partition_bounds.start, end), has_gaps)
 
     async def first_offset_from_id(self, lowest_id: EntryId, bounds: StreamBounds) -> int:
         """Return the first offset within the bounds whose entry has this id or a higher one."""
@@ -144,8 +151,10 @@ class TopicStream:
         )
 
     async def _offset_at_time(self, time_ms: int) -> int:
-        read = await self.retrying(partial(self._topic_access.bounds, self.partition, time_ms))
-        return read.offset_at_time
+        partition_bounds = await self.retrying(
+            partial(self._topic_access.bounds, self.partition, time_ms)
+        )
+        return partition_bounds.offset_at_time
 
     async def first_or_last_entry(
         self, bounds: StreamBounds, *, is_last: bool = False
@@ -187,13 +196,16 @@ class TopicStream:
                 if (batch := self._topic_access.cached_whole_batch(self.partition, offset)) is None:
                     continue
             base_offset = batch.header.base_offset
-            deltas = _offset_deltas(batch)
+            offset_deltas = _offset_deltas(batch)
             indexes = range(
-                bisect_left(deltas, start - base_offset), bisect_left(deltas, end - base_offset)
+                bisect_left(offset_deltas, start - base_offset),
+                bisect_left(offset_deltas, end - base_offset),
             )
             for index in reversed(indexes) if backwards else indexes:
                 record = batch.records[index]
-                entry_id = self.id_of(base_offset + deltas[index], batch.timestamp_ms(record))
+                entry_id = self.id_of(
+                    base_offset + offset_deltas[index], batch.timestamp_ms(record)
+                )
                 if should_stop(entry_id, record):
                     return StreamEntry(entry_id, record_to_fields(record))
                 if not (scanned_count := scanned_count + 1) % RECORDS_PER_YIELD:

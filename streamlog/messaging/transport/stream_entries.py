@@ -26,7 +26,10 @@ FIELDS_MAX: Final = 10_000
 """The most fields of one entry."""
 ID_PART_MAX: Final = (1 << 64) - 1
 FIXED_ID_TIME_MS: Final = 1
-"""The time part of all ids in a topic with producers' timestamps. With 0, the first id would be 0-0."""
+"""The time part of every stream entry id in a topic that keeps its producers' timestamps.
+
+It is not 0, because the first entry's id would then be 0-0, which Redis does not allow.
+"""
 
 _decode_pairs = json.JSONDecoder(object_pairs_hook=tuple).decode
 
@@ -68,12 +71,14 @@ def fields_to_record(fields: Sequence[bytes]) -> Record:
     if names in ([b"value"], [b"key", b"value"]):
         return Record(key=key, value=fields[-1])
     try:
-        form, texts = b"json", [encode_basestring(field.decode()) for field in fields]
+        encoding, quoted_fields = b"json", [encode_basestring(field.decode()) for field in fields]
     except UnicodeDecodeError:
-        form, texts = b"base64", [f'"{b64encode(field).decode()}"' for field in fields]
-    members = ",".join(map(":".join, zip(texts[::2], texts[1::2], strict=True)))
-    record = Record(key=key, value=f"{{{members}}}".encode())
-    record.headers.add(name=FIELDS_HEADER, value=form)
+        encoding, quoted_fields = b"base64", [f'"{b64encode(field).decode()}"' for field in fields]
+    json_members = ",".join(
+        map(":".join, zip(quoted_fields[::2], quoted_fields[1::2], strict=True))
+    )
+    record = Record(key=key, value=f"{{{json_members}}}".encode())
+    record.headers.add(name=FIELDS_HEADER, value=encoding)
     return record
 
 
@@ -93,10 +98,10 @@ def record_to_fields(record: Record) -> list[bytes]:
     return fields + headers
 
 
-def _decode_fields(value: bytes, form: bytes) -> list[bytes]:
+def _decode_fields(value: bytes, encoding: bytes) -> list[bytes]:
     """Decode a stream entry's fields from a record's JSON value, or return [] if that is invalid.
 
-    `form` is the value of the header `streamlog.fields`. It cannot be trusted, because any producer can
+    `encoding` is the value of the header `streamlog.fields`. It cannot be trusted, because any producer can
     write that header.
     """
     with suppress(ValueError, TypeError, RecursionError):
@@ -104,6 +109,8 @@ def _decode_fields(value: bytes, form: bytes) -> list[bytes]:
         if isinstance(field_pairs, tuple) and len(field_pairs) <= FIELDS_MAX:
             texts = [str.encode(text) for name_and_value in field_pairs for text in name_and_value]
             return (
-                [b64decode(text, validate=True) for text in texts] if form == b"base64" else texts
+                [b64decode(text, validate=True) for text in texts]
+                if encoding == b"base64"
+                else texts
             )
     return []

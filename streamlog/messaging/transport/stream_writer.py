@@ -26,10 +26,11 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.v1.leader_service_pb2 import AppendRequest, AppendResponse
 from streamlog.v1.record_pb2 import Record
 
-GATHERING_TURNS: Final = 2
-"""After a batch with several entries, the next one waits for this many turns of the event loop.
+BATCH_LINGER_LOOP_TURNS: Final = 2
+"""How many turns of the event loop a stream's writer waits after a batch with several entries.
 
-The replies are written in the first, and the next entries of the quickest clients are read in the second.
+The wait lets the next batch fill. The replies are written in the first turn, and the next entries
+of the quickest clients are read in the second.
 """
 
 AddResult = EntryId | StreamlogError
@@ -87,7 +88,7 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
             for addition, result in zip(records, results, strict=True):
                 addition.done(result)
             break
-        for _ in range(GATHERING_TURNS if len(records) > 1 else 0):
+        for _ in range(BATCH_LINGER_LOOP_TURNS if len(records) > 1 else 0):
             await asyncio.sleep(0)
         return {}
 
@@ -131,13 +132,13 @@ async def _recreate_stream(
     """
     additions_to_retry = []
     for addition in batch:
-        create = addition.create
+        recreate_stream = addition.create
         addition.create = None
-        if create is None:
+        if recreate_stream is None:
             addition.done(error)
             continue
         try:
-            await create()
+            await recreate_stream()
             additions_to_retry.append(addition)
         except StreamlogError as refusal:
             addition.done(refusal)
@@ -150,24 +151,24 @@ def _due_trims(batch: Sequence[PendingAddition], response: AppendResponse) -> di
     Each trim comes with the offset after the last entry that asked for it.
     """
     end_offsets_by_trim = {
-        addition.trim: end
-        for end, addition in enumerate(batch, response.base_offset + 1)
+        addition.trim: end_offset
+        for end_offset, addition in enumerate(batch, response.base_offset + 1)
         if addition.trim
     }
     return {
-        trim: end
-        for trim, end in end_offsets_by_trim.items()
-        if trim.may_remove(StreamBounds(response.start, end))
+        trim: end_offset
+        for trim, end_offset in end_offsets_by_trim.items()
+        if trim.may_remove(StreamBounds(response.start, end_offset))
     }
 
 
 async def _apply_trims(stream: TopicStream, trims: dict[StreamTrim, int]) -> None:
     remaining_bounds = bounds = await stream.read_bounds()
-    for trim, end in reversed(
+    for trim, end_offset in reversed(
         trims.items()
     ):  # The last one usually leaves the others nothing to do.
         if trim.may_remove(
-            bounds_at_trim := remaining_bounds._replace(end=min(end, remaining_bounds.end))
+            bounds_at_trim := remaining_bounds._replace(end=min(end_offset, remaining_bounds.end))
         ):
             remaining_bounds = remaining_bounds._replace(
                 start=await stream.start_after_trim(trim, bounds_at_trim)

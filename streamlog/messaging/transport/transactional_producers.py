@@ -21,9 +21,15 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 PRODUCERS_MAX: Final = 128
 """The most transactions that a node commits at a time. Further ones wait."""
 TIMEOUT_MS: Final = 10_000
-"""The timeout of a small commit. A node that dies blocks the queues it has written to for this long."""
+"""The timeout of a small transaction that a node runs for a messaging client.
+
+If the node dies, the queues that the transaction has written to are blocked for this long.
+"""
 BYTES_PER_TIMEOUT: Final = 8 << 20
-"""A commit gets another TIMEOUT_MS for each time this many bytes. An interrupted one also gets more."""
+"""The size of messages for which a transaction's timeout is extended by one more TIMEOUT_MS.
+
+The timeout also doubles each time that the transaction is interrupted and repeated.
+"""
 INTERRUPTION_REASONS: Final = (
     Reason.TRANSACTION_TIMED_OUT,
     Reason.INVALID_TRANSACTION_STATE,
@@ -49,10 +55,10 @@ class TransactionalProducerPool:
     def __init__(self, node_id: int, transactions: InternalTransactions) -> None:
         self._transactions = transactions
         self._free_slots = asyncio.Semaphore(PRODUCERS_MAX)
-        numbers = reversed(range(PRODUCERS_MAX))
+        producer_numbers = reversed(range(PRODUCERS_MAX))
         self._idle_producers = [
             _Producer(f"{NODE_TRANSACTIONAL_ID_PREFIX}{node_id}.{producer_number}")
-            for producer_number in numbers
+            for producer_number in producer_numbers
         ]
 
     async def run_transaction(

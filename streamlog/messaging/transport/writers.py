@@ -49,7 +49,7 @@ SMALL_BATCH_BYTES: Final = 16 << 10
 
 Each writer copies its batch, so a node limits the total size of the larger batches in flight.
 """
-STARTS_PER_TURN: Final = 64
+WRITER_STARTS_PER_LOOP_TURN_MAX: Final = 64
 
 Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
@@ -74,10 +74,10 @@ def is_transient_refusal(refusal: StreamlogError) -> bool:
     return bool(refusal.retry_after_ms) or refusal.reason in _TRANSIENT_REASONS
 
 
-async def collect_refusals(store: Awaitable[Refusals], record_count: int) -> Refusals:
+async def collect_refusals(pending_store: Awaitable[Refusals], record_count: int) -> Refusals:
     """Wait until a batch is stored, and return its refusals. A StreamlogError refuses every record."""
     try:
-        return await store
+        return await pending_store
     except StreamlogError as error:
         return dict.fromkeys(range(record_count), error)
 
@@ -95,14 +95,14 @@ def split_into_batches(records: Sequence[SizedT]) -> list[tuple[int, Sequence[Si
 
 
 def transactional_append_request(
-    writer: Writer, sequence: int, records: Sequence[Record]
+    writer: Writer, first_sequence: int, records: Sequence[Record]
 ) -> AppendRequest:
     """Return the request that adds a batch to a transaction."""
     return AppendRequest(
         transactional_id=writer.transactional_id,
         producer_id=writer.producer.producer_id,
         epoch=writer.producer.epoch,
-        sequence=sequence,
+        sequence=first_sequence,
         records={"records": records},
     )
 
@@ -140,8 +140,11 @@ class WriterStartLimiter:
         self._waiting: deque[Callable[[], Coroutine[Any, Any, None]]] = deque()
 
     def start(self, send: Callable[[], Coroutine[Any, Any, None]]) -> None:
-        """Run a writer's `send` as a task, now or in a later turn. It must first call `on_started`."""
-        if self._starting_count < STARTS_PER_TURN:
+        """Start a writer's sending task, now or in a later turn of the event loop if too many are starting.
+
+        The coroutine that `send` returns must call `on_started` before it does anything else.
+        """
+        if self._starting_count < WRITER_STARTS_PER_LOOP_TURN_MAX:
             self._starting_count += 1
             self._tasks.start(send(), "store messages")
         else:
@@ -172,9 +175,15 @@ class BatchWriter(ABC, Generic[SizedT]):
         (self._tasks, self._memory_budget, self._start_limiter), self._is_sending = sending, False
         self._waiting_batches: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
         self._unsplittable_indexes: list[int] = []
-        """The indexes before which the batch in flight must not be split, because of an `AtomicBatch`."""
+        """The indexes of the records in the current batch that must be stored together with the previous one.
+
+        They are the records of each `AtomicBatch`, except its first.
+        """
         self.later_records_stored = 0
-        """During a call of `done`, how many later records of the same batch the queue has stored."""
+        """How many records the queue has stored after those of the caller whose `done` callback is running.
+
+        Only the records of the same shared batch count. The value is valid only during that callback.
+        """
 
     @property
     def is_idle(self) -> bool:
@@ -368,19 +377,25 @@ class TopicBatchWriter(BatchWriter[bytes]):
                 refusals[index] = missing_key_error(topic.name, "a message without a routing key")
             elif index not in refusals:
                 record.timestamp_delta_ms = now_ms
-                choice = (
+                partition_selector = (
                     default_partitioner(record.key)
                     if record.key
                     else keyless_selector or self._batch_count
                 )
-                indexes_by_partition.setdefault(choice % partition_count, []).append(index)
+                indexes_by_partition.setdefault(partition_selector % partition_count, []).append(
+                    index
+                )
         return indexes_by_partition, refusals
 
-    async def _append_until_done(self, topic: Topic, number: int, request: AppendRequest) -> None:
+    async def _append_until_done(
+        self, topic: Topic, partition_number: int, request: AppendRequest
+    ) -> None:
         async def attempt() -> None:
             if self._topic_access.is_deleted(topic.topic_id):
                 raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {topic.name} was deleted")
-            await self._topic_access.send_append((topic.topic_id, number), deepcopy(request))
+            await self._topic_access.send_append(
+                (topic.topic_id, partition_number), deepcopy(request)
+            )
 
         await retrying(attempt, None)
 
@@ -406,13 +421,13 @@ class DelayWriter(BatchWriter[bytes]):
         async def schedule(index: int) -> None:
             record = Record.FromString(records[index])
             message = Envelope.from_record(record)
-            wait_ms = message.properties.get("delay_ms") or requested_delay_ms(
+            delay_ms = message.properties.get("delay_ms") or requested_delay_ms(
                 message.headers or {}
             )
             request = ScheduleRequest(
                 topic=self._topic,
                 id=record.record_id.decode() or f"{self._random.getrandbits(96):x}",
-                due=DueTime(delay_ms=min(wait_ms, 1 << 62)),
+                due=DueTime(delay_ms=min(delay_ms, 1 << 62)),
                 key=record.key or None,
                 value=record.value,
                 headers=record.headers,

@@ -108,13 +108,17 @@ def check_entry(entry: AccessEntry) -> None:
 
 
 def _check_credential(credential: scram.ScramCredential) -> None:
-    size = hashlib.new(scram.MECHANISMS[credential.mechanism]).digest_size
+    digest_size_bytes = hashlib.new(scram.MECHANISMS[credential.mechanism]).digest_size
     _require_in_range(
         "iterations", credential.iterations, scram.ITERATIONS_MIN, scram.ITERATIONS_MAX
     )
     _require_in_range("the length of salt", len(credential.salt), 16, 64)
-    _require_in_range("the length of stored_key", len(credential.stored_key), size, size)
-    _require_in_range("the length of server_key", len(credential.server_key), size, size)
+    _require_in_range(
+        "the length of stored_key", len(credential.stored_key), digest_size_bytes, digest_size_bytes
+    )
+    _require_in_range(
+        "the length of server_key", len(credential.server_key), digest_size_bytes, digest_size_bytes
+    )
 
 
 def _check_acl(acl: Acl) -> None:
@@ -124,16 +128,16 @@ def _check_acl(acl: Acl) -> None:
             is_role, "principal", acl.principal, f"{ROLE_PREFIX} followed by {_ROLE_DESCRIPTION}"
         )
     else:
-        form = rf"{USER_PREFIX}({_USER_PATTERN}|\*)"
+        allowed_form = rf"{USER_PREFIX}({_USER_PATTERN}|\*)"
         _require_field_matches(
             "principal",
             acl.principal,
-            form,
+            allowed_form,
             f"{USER_PREFIX}NAME, {ROLE_PREFIX}NAME or {USER_PREFIX}{ANY}",
         )
     operations = (*OPERATIONS_BY_RESOURCE_TYPE[acl.resource_type], Operation.ALL)
-    names = ", ".join(operation.name for operation in operations)
-    allowed_description = f"one that {acl.resource_type.with_article} has: {names}"
+    operation_names = ", ".join(operation.name for operation in operations)
+    allowed_description = f"one that {acl.resource_type.with_article} has: {operation_names}"
     _require_valid_field(
         acl.operation in operations, "operation", acl.operation.name, allowed_description
     )
@@ -144,23 +148,21 @@ def _check_acl(acl: Acl) -> None:
     if acl.resource_type is ResourceType.MQTT_TOPIC:
         if acl.prefixed:
             is_valid = topic_filters.is_valid_prefix
-            form = topic_filters.PREFIX_DESCRIPTION
+            allowed_form = topic_filters.PREFIX_DESCRIPTION
         else:
             is_valid = topic_filters.is_valid_filter
-            form = topic_filters.FILTER_DESCRIPTION
-        _require_valid_field(is_valid(acl.name), "name", acl.name, form)
+            allowed_form = topic_filters.FILTER_DESCRIPTION
+        _require_valid_field(is_valid(acl.name), "name", acl.name, allowed_form)
         return
     if acl.resource_type is ResourceType.EXCHANGE:
-        form = _VHOST_PATTERN + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
-        _require_field_matches("name", acl.name, form, _EXCHANGE_DESCRIPTION)
+        allowed_form = _VHOST_PATTERN + ("(/[^*]{0,255})?" if acl.prefixed else "/[^*]{1,255}")
+        _require_field_matches("name", acl.name, allowed_form, _EXCHANGE_DESCRIPTION)
         return
-    characters = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
+    character_class = "[a-zA-Z0-9._-]" if acl.resource_type is ResourceType.TOPIC else "[^*]"
     characters_max = SUBJECT_CHARACTERS_MAX if acl.resource_type is ResourceType.SUBJECT else 249
-    allowed_description = (
-        f"1 to {characters_max} characters of {characters}, or {ANY} alone; a prefix has no {ANY}"
-    )
+    allowed_description = f"1 to {characters_max} characters of {character_class}, or {ANY} alone; a prefix has no {ANY}"
     _require_field_matches(
-        "name", acl.name, f"{characters}{{1,{characters_max}}}", allowed_description
+        "name", acl.name, f"{character_class}{{1,{characters_max}}}", allowed_description
     )
 
 

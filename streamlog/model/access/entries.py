@@ -86,27 +86,27 @@ OPERATIONS_BY_RESOURCE_TYPE: Final[Mapping[ResourceType, tuple[Operation, ...]]]
 }
 """The operations that each type of resource supports, besides ALL."""
 ORIGINAL_RESOURCE_TYPES: Final = (ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER)
-"""The types that every cluster version with ACLs knows."""
+"""The resource types that every cluster version with ACLs supports."""
 KAFKA_RESOURCE_TYPES: Final = (*ORIGINAL_RESOURCE_TYPES, ResourceType.TRANSACTIONAL_ID)
-"""The types that Kafka also has."""
+"""The ACL resource types that Kafka also has."""
 
 
 def normalize_principal(text: str) -> str:
     """Return `text` as an ACL principal, which begins with "User:" or "Role:". A bare name is a user."""
-    for kind in (USER_PREFIX, ROLE_PREFIX):
-        if text.lower().startswith(kind.lower()):
-            return kind + text[len(kind) :]
+    for principal_prefix in (USER_PREFIX, ROLE_PREFIX):
+        if text.lower().startswith(principal_prefix.lower()):
+            return principal_prefix + text[len(principal_prefix) :]
     return USER_PREFIX + text
 
 
 def describe_resource(resource_type: ResourceType, name: str, *, prefixed: bool = False) -> str:
     """Describe a resource for a message, such as "topic 'orders'", "all groups" or "the cluster"."""
-    kind = resource_type.noun
+    resource_noun = resource_type.noun
     if resource_type is ResourceType.CLUSTER:
         return "the cluster"
     if name == ("" if prefixed else ANY):
-        return f"all {kind}s"
-    return f"{kind}s that begin with {name!r}" if prefixed else f"{kind} {name!r}"
+        return f"all {resource_noun}s"
+    return f"{resource_noun}s that begin with {name!r}" if prefixed else f"{resource_noun} {name!r}"
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +135,10 @@ class ApiKey:
     """When the key expires, in Unix milliseconds, or 0 if it never does."""
     description: str = ""
     shared_access: bool = False
-    """Whether Service Bus clients may sign with the key. Whoever has `token_hash` then can too."""
+    """Whether Service Bus clients may use this API key to make shared access signatures.
+
+    If so, anybody who has the stored `token_hash` can make such signatures too.
+    """
 
     @property
     def key(self) -> str:
@@ -220,14 +223,14 @@ class AccessDecision:
     """The ACL that decided, or None if no ACL allows the operation."""
 
 
-def new_api_key(user: str, random: bytes) -> tuple[ApiKey, str]:
+def new_api_key(user: str, random_bytes: bytes) -> tuple[ApiKey, str]:
     """Return a new API key for the user, and its secret token.
 
-    `random` must be API_KEY_RANDOM_BYTES unguessable bytes.
+    `random_bytes` must be API_KEY_RANDOM_BYTES unguessable bytes.
     """
-    key_id = random[:8].hex()
-    token = f"{API_KEY_PREFIX}{key_id}_{random[8:].hex()}"
-    return ApiKey(key_id, user, token_hash(token)), token
+    key_id = random_bytes[:8].hex()
+    api_key_secret = f"{API_KEY_PREFIX}{key_id}_{random_bytes[8:].hex()}"
+    return ApiKey(key_id, user, token_hash(api_key_secret)), api_key_secret
 
 
 def token_hash(token: str) -> bytes:

@@ -1,13 +1,14 @@
 """Decides what a cluster's ACLs allow. The model is Kafka's, with roles added.
 
-A denial overrides any allowance, and an operation that no ACL allows is denied. Allowing READ,
-WRITE, DELETE or ALTER also allows DESCRIBE, but denying one of them denies nothing else.
+An ACL that denies overrides any that allows, and an operation that no ACL allows is denied.
+Allowing READ, WRITE, DELETE or ALTER also allows DESCRIBE, but denying one of them denies nothing
+else.
 
-Whoever may ALTER the cluster, and so could grant any permission, may do everything with a subject or
-a transactional id that no ACL denies. Administrators of clusters that are older than those types of
-resource therefore need no new ACL.
+A user who may ALTER the cluster could grant itself any permission. Such a user may therefore do
+anything with a subject or a transactional id that no ACL denies. So the administrators of clusters
+that are older than those resource types need no new ACL.
 
-An MQTT topic has its own ACLs and also those of the exchange `amq.topic`, which carries it.
+An MQTT topic has its own ACLs, and also the ACLs of the exchange `amq.topic`, which carries it.
 
 A decision takes one lookup per principal of the user and per distinct prefix length, regardless of
 the number of ACLs.
@@ -48,7 +49,12 @@ from streamlog.model.internal_topics import (
 )
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
-_IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
+_OPERATIONS_THAT_IMPLY_DESCRIBE: Final = (
+    Operation.READ,
+    Operation.WRITE,
+    Operation.DELETE,
+    Operation.ALTER,
+)
 _READ_TOPIC: Final = (Operation.READ, ResourceType.TOPIC)
 
 
@@ -90,7 +96,10 @@ class AccessPolicy:
 
     def __init__(self, entries: Iterable[AccessEntry] = ()) -> None:
         self.identity_for_caches = object()
-        """Identifies the policy in a cache, so that idle connections do not keep old policies alive."""
+        """A unique object that caches of permission checks keep, to notice when the policy is replaced.
+
+        They keep it instead of the policy itself, so that idle connections do not keep old policies alive.
+        """
         self.users: dict[str, User] = {}
         self.api_keys: dict[str, ApiKey] = {}
         self._roles_by_user: dict[str, list[str]] = {}
@@ -126,9 +135,9 @@ class AccessPolicy:
         """Return the user's roles in sorted order, including the roles from the OpenID provider."""
         return sorted({*self._roles_by_user.get(user, ()), *provider_roles})
 
-    def principals_of(self, user: str, given_roles: Iterable[str] = ()) -> list[str]:
+    def principals_of(self, user: str, provider_roles: Iterable[str] = ()) -> list[str]:
         """Return the ACL principals that match a user: the user itself, its roles, and "User:*"."""
-        roles = self.roles_of(user, given_roles)
+        roles = self.roles_of(user, provider_roles)
         return [USER_PREFIX + user, *(ROLE_PREFIX + role for role in roles), USER_PREFIX + ANY]
 
     def all_principal_sets(self) -> Iterator[list[str]]:
@@ -181,7 +190,8 @@ class AccessPolicy:
             for acl in acls.matching(name, prefixed) if acls else ():
                 is_operation_named = acl.operation in (operation, Operation.ALL)
                 is_operation_implied = (
-                    operation is Operation.DESCRIBE and acl.operation in _IMPLY_DESCRIBE
+                    operation is Operation.DESCRIBE
+                    and acl.operation in _OPERATIONS_THAT_IMPLY_DESCRIBE
                 )
                 if acl.deny and is_operation_named:
                     return AccessDecision(principals[0], operation, False, acl)
@@ -191,11 +201,11 @@ class AccessPolicy:
                     and (acl.name == name or not is_exact_name_required)
                 ):
                     allowing_acl = allowing_acl or acl
-        is_for_backups = (
+        is_mailboxes_topic_read = (
             is_exact_name_required and name == MAILBOXES_TOPIC
         )  # The rest of the hub needs no more.
         if allowing_acl is None and (
-            is_for_backups or resource_type not in ORIGINAL_RESOURCE_TYPES
+            is_mailboxes_topic_read or resource_type not in ORIGINAL_RESOURCE_TYPES
         ):
             admin_decision = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
             allowing_acl = admin_decision.acl if admin_decision.allowed else None

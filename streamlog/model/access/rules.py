@@ -56,36 +56,40 @@ class AccessRule:
     permissions: tuple[RequiredPermission, ...] = ()
     """The permissions without which the call is refused, or the stream is ended."""
     per_entry_permission: RequiredPermission | None = None
-    """The permission that the handler checks per entry with `Call.permit`. An entry without it is
-    refused on its own, or is left out of a list.
+    """The permission that the handler checks for each item, such as a topic, of a request or a listing.
+
+    The handler uses `Call.permit`. An item that fails the check is refused on its own, or is left out
+    of the listing.
     """
     quota_kind: QuotaKind = QuotaKind.CALL
     callers: AllowedCallers = AllowedCallers.USERS
     queue_action: str = ""
-    """The verb for a method that uses a queue, such as "create". A denial names it, because these
-    methods need a permission on a group resource, which users do not expect.
+    """What the method does to a queue, as a verb such as "create", or "" if it uses no queue.
+
+    A permission error names this action, because these methods need a permission on a group resource,
+    which users do not expect.
     """
 
 
 _topic = partial(RequiredPermission, ResourceType.TOPIC)
 _group = partial(RequiredPermission, ResourceType.GROUP)
-_exchange = partial(RequiredPermission, ResourceType.EXCHANGE)
-_mqtt_topic = partial(RequiredPermission, ResourceType.MQTT_TOPIC)
-_subject = partial(RequiredPermission, ResourceType.SUBJECT)
+_exchange_permission = partial(RequiredPermission, ResourceType.EXCHANGE)
+_mqtt_topic_permission = partial(RequiredPermission, ResourceType.MQTT_TOPIC)
+_subject_permission = partial(RequiredPermission, ResourceType.SUBJECT)
 _transactions = partial(RequiredPermission, ResourceType.TRANSACTIONAL_ID)
 _READ = Operation.READ
 _DELETE = Operation.DELETE
 _DESCRIBE = Operation.DESCRIBE
 
 
-def _rule_with_change_quota(*needs: RequiredPermission) -> AccessRule:
-    return AccessRule(needs, quota_kind=QuotaKind.CHANGE)
+def _rule_with_change_quota(*permissions: RequiredPermission) -> AccessRule:
+    return AccessRule(permissions, quota_kind=QuotaKind.CHANGE)
 
 
 def _queue_change_rule(
-    action: str, *needs: RequiredPermission, per_entry: RequiredPermission | None = None
+    action: str, *permissions: RequiredPermission, per_entry: RequiredPermission | None = None
 ) -> AccessRule:
-    return AccessRule(needs, per_entry, QuotaKind.CHANGE, queue_action=action)
+    return AccessRule(permissions, per_entry, QuotaKind.CHANGE, queue_action=action)
 
 
 def _queue_read_rule(
@@ -103,19 +107,23 @@ _WRITE_EACH_TOPIC = AccessRule(
 _DESCRIBE_CLUSTER = AccessRule((RequiredPermission(ResourceType.CLUSTER, _DESCRIBE),))
 _ALTER_CLUSTER = _rule_with_change_quota(RequiredPermission(ResourceType.CLUSTER, Operation.ALTER))
 _FORCE_RECOVERY = AccessRule(quota_kind=QuotaKind.CHANGE, callers=AllowedCallers.NODES)
-"""Forced recovery needs a node's certificate, because it must work while the users are unreadable.
+"""The access rule for a forced recovery, which only a caller with a node's certificate may request.
+
+A user's login is not used, because the recovery must work while the stored users are unreadable.
 """
 _DEFINE_QUEUE = (
     _group(_DELETE, "queue"),
     _topic(_READ, "definition.bindings.topic"),
     _topic(Operation.WRITE, "definition.settings[dead.letter.topic]"),
 )
-"""A queue uses the ACLs of the group resource with its name. Defining a queue needs DELETE, because
-a definition can make the queue drop messages.
+"""The permissions that are needed to create or alter a queue.
+
+A queue uses the ACLs of the group resource with its name. Defining a queue needs DELETE, because a
+definition can make the queue drop messages.
 """
-_READ_SUBJECT = _subject(_READ, "subject")
-_WRITE_SUBJECT = _subject(Operation.WRITE, "subject")
-_READ_REFERENCES = _subject(_READ, "schema.references.subject")
+_READ_SUBJECT = _subject_permission(_READ, "subject")
+_WRITE_SUBJECT = _subject_permission(Operation.WRITE, "subject")
+_READ_REFERENCES = _subject_permission(_READ, "schema.references.subject")
 WRITE_TRANSACTIONS: Final = _transactions(Operation.WRITE, "transactional_id")
 """The permission to write with a transactional id.
 
@@ -206,19 +214,21 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "RegisterSchema": _rule_with_change_quota(_WRITE_SUBJECT, _READ_REFERENCES),
         # All subjects share the ids, so choosing one needs a permission on all subjects.
         "ImportSchema": _rule_with_change_quota(
-            _subject(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES
+            _subject_permission(Operation.WRITE), _WRITE_SUBJECT, _READ_REFERENCES
         ),
         "FindSchema": AccessRule((_READ_SUBJECT, _READ_REFERENCES)),
         "CheckCompatibility": AccessRule((_READ_SUBJECT, _READ_REFERENCES)),
-        "GetSchema": AccessRule(per_entry_permission=_subject(_READ)),
-        "ListSchemaUses": AccessRule(per_entry_permission=_subject(_READ)),
-        "ListSubjects": AccessRule(per_entry_permission=_subject(_DESCRIBE)),
-        "ListSubjectVersions": AccessRule((_subject(_DESCRIBE, "subject"),)),
+        "GetSchema": AccessRule(per_entry_permission=_subject_permission(_READ)),
+        "ListSchemaUses": AccessRule(per_entry_permission=_subject_permission(_READ)),
+        "ListSubjects": AccessRule(per_entry_permission=_subject_permission(_DESCRIBE)),
+        "ListSubjectVersions": AccessRule((_subject_permission(_DESCRIBE, "subject"),)),
         "GetSubjectVersion": AccessRule((_READ_SUBJECT,)),
-        "ListReferrers": AccessRule((_subject(_DESCRIBE, "subject"),)),
-        "DeleteSubjectVersions": _rule_with_change_quota(_subject(_DELETE, "subject")),
-        "GetSubjectConfig": AccessRule((_subject(_DESCRIBE, "subject"),)),
-        "AlterSubjectConfig": _rule_with_change_quota(_subject(Operation.ALTER_CONFIGS, "subject")),
+        "ListReferrers": AccessRule((_subject_permission(_DESCRIBE, "subject"),)),
+        "DeleteSubjectVersions": _rule_with_change_quota(_subject_permission(_DELETE, "subject")),
+        "GetSubjectConfig": AccessRule((_subject_permission(_DESCRIBE, "subject"),)),
+        "AlterSubjectConfig": _rule_with_change_quota(
+            _subject_permission(Operation.ALTER_CONFIGS, "subject")
+        ),
     },
     "streamlog.v1.TransactionAdminService": {
         "ListTransactions": AccessRule(per_entry_permission=_transactions(_DESCRIBE)),
@@ -234,16 +244,16 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ListVirtualHosts": _DESCRIBE_CLUSTER,
         "CreateVirtualHost": AccessRule(_ALTER_CLUSTER.permissions),
         "DeleteVirtualHost": AccessRule(_ALTER_CLUSTER.permissions),
-        "ListExchanges": AccessRule(per_entry_permission=_exchange(_DESCRIBE)),
-        "DeclareExchange": AccessRule(per_entry_permission=_exchange(Operation.CREATE)),
-        "DeleteExchange": AccessRule(per_entry_permission=_exchange(_DELETE)),
+        "ListExchanges": AccessRule(per_entry_permission=_exchange_permission(_DESCRIBE)),
+        "DeclareExchange": AccessRule(per_entry_permission=_exchange_permission(Operation.CREATE)),
+        "DeleteExchange": AccessRule(per_entry_permission=_exchange_permission(_DELETE)),
         "ListMessagingQueues": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
         "DeclareMessagingQueue": AccessRule(per_entry_permission=_topic(Operation.CREATE)),
         "PurgeMessagingQueue": AccessRule(per_entry_permission=_topic(_READ)),
         "DeleteMessagingQueue": AccessRule(per_entry_permission=_topic(_DELETE)),
-        "ListBindings": AccessRule(per_entry_permission=_exchange(_DESCRIBE)),
-        "DeclareBinding": AccessRule(per_entry_permission=_exchange(_READ)),
-        "DeleteBinding": AccessRule(per_entry_permission=_exchange(_READ)),
+        "ListBindings": AccessRule(per_entry_permission=_exchange_permission(_DESCRIBE)),
+        "DeclareBinding": AccessRule(per_entry_permission=_exchange_permission(_READ)),
+        "DeleteBinding": AccessRule(per_entry_permission=_exchange_permission(_READ)),
         "ListConnections": _DESCRIBE_CLUSTER,
         "CloseConnection": _ALTER_CLUSTER,
         "ListConsumers": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
@@ -253,10 +263,11 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ListMqttSessions": _DESCRIBE_CLUSTER,
         "DeleteMqttSession": _ALTER_CLUSTER,
         "ListRetainedMessages": AccessRule(
-            per_entry_permission=_mqtt_topic(_READ), quota_kind=QuotaKind.FETCH
+            per_entry_permission=_mqtt_topic_permission(_READ), quota_kind=QuotaKind.FETCH
         ),
         "DeleteRetainedMessages": AccessRule(
-            per_entry_permission=_mqtt_topic(Operation.WRITE), quota_kind=QuotaKind.CHANGE
+            per_entry_permission=_mqtt_topic_permission(Operation.WRITE),
+            quota_kind=QuotaKind.CHANGE,
         ),
     },
     "streamlog.v1.AdminService": {
@@ -359,8 +370,10 @@ DELEGATIONS: Final[Mapping[str, DelegatedWorkRule]] = {
         (_topic(_READ, "the source's topics"), _topic(Operation.WRITE, "the destination's topic")),
     ),
 }
-"""The delegations, by a description of the work. To create or alter a queue, the caller needs the
-permissions of each delegation that the queue uses.
+"""The permissions for each kind of work that the cluster does later on a user's behalf.
+
+The keys describe the work. To create or alter a queue, the caller needs the permissions for each
+kind of work that the queue does.
 """
 
 _ADMINISTRATOR = AccessRule(_ALTER_CLUSTER.permissions)
@@ -445,11 +458,11 @@ KAFKA_RULES: Final[Mapping[str, AccessRule]] = {
 
 MESSAGING_PERMISSIONS: Final[Mapping[str, RequiredPermission]] = {
     "create or delete a virtual host": RequiredPermission(ResourceType.CLUSTER, Operation.ALTER),
-    "declare an exchange": _exchange(Operation.CREATE),
-    "look at an exchange": _exchange(_DESCRIBE),
-    "delete an exchange": _exchange(_DELETE),
-    "send to an exchange": _exchange(Operation.WRITE),
-    "take from an exchange": _exchange(_READ),
+    "declare an exchange": _exchange_permission(Operation.CREATE),
+    "look at an exchange": _exchange_permission(_DESCRIBE),
+    "delete an exchange": _exchange_permission(_DELETE),
+    "send to an exchange": _exchange_permission(Operation.WRITE),
+    "take from an exchange": _exchange_permission(_READ),
     "declare a queue": _topic(Operation.CREATE),
     "look at a queue": _topic(_DESCRIBE),
     "delete a queue": _topic(_DELETE),
@@ -460,15 +473,16 @@ MESSAGING_PERMISSIONS: Final[Mapping[str, RequiredPermission]] = {
     "delete a topic": _topic(_DELETE),
     "send to a topic": _topic(Operation.WRITE),
     "take from a topic": _topic(_READ),
-    "send to an MQTT topic": _mqtt_topic(Operation.WRITE),
-    "take from an MQTT topic": _mqtt_topic(_READ),
+    "send to an MQTT topic": _mqtt_topic_permission(Operation.WRITE),
+    "take from an MQTT topic": _mqtt_topic_permission(_READ),
     "take from a native queue": _group(_READ),
     "look at a native queue": _group(_DESCRIBE),
     "change a native queue": _group(_DELETE),
 }
-"""The permission for each use of the messaging core, in any protocol.
+"""The permission for each action on the messaging core, such as "send to a queue", in any protocol.
 
 A queue has the ACLs of the topic `mq.VHOST.QUEUE`, and an exchange is named `VHOST/EXCHANGE`. A
-binding, a dead-letter exchange and an alternate exchange each take from one thing and send to another.
-Consuming and purging take from a queue. The default exchange sends to the queue or topic itself.
+binding, a dead-letter exchange and an alternate exchange each need "take from" on their source and
+"send to" on their destination. Consuming and purging need "take from" on the queue. Publishing to
+the default exchange needs "send to" on the queue or topic itself.
 """

@@ -24,12 +24,13 @@ ITERATIONS_MAX: Final = 16_384
 SALT_BYTES: Final = 32
 MESSAGE_BYTES_MAX: Final = 1_024
 
-_NAME = rb"(?:[^\0=,]|=2C|=3D)+"
+_SASL_NAME_PATTERN = rb"(?:[^\0=,]|=2C|=3D)+"
 _NONCE = rb"[!-+\--~]+"
 _BASE64 = rb"(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?"
 _EXTENSIONS = rb"(?:,[A-Za-z]+=[^\0,]+)*"
 _CLIENT_FIRST = re.compile(
-    rb"([ny],(?:a=(%b))?,)(n=(%b),r=(%b)%b)" % (_NAME, _NAME, _NONCE, _EXTENSIONS)
+    rb"([ny],(?:a=(%b))?,)(n=(%b),r=(%b)%b)"
+    % (_SASL_NAME_PATTERN, _SASL_NAME_PATTERN, _NONCE, _EXTENSIONS)
 )
 _SERVER_FIRST = re.compile(rb"r=(%b),s=(%b),i=([0-9]{1,9})%b" % (_NONCE, _BASE64, _EXTENSIONS))
 _CLIENT_FINAL = re.compile(rb"(c=(%b),r=(%b)%b),p=(%b)" % (_BASE64, _NONCE, _EXTENSIONS, _BASE64))
@@ -78,14 +79,15 @@ def credential_from_salted_password(
     return ScramCredential(mechanism, iterations, salt, stored_key, server_key)
 
 
-def decoy_credential(mechanism: str, user: str, key: bytes) -> ScramCredential:
-    """Return a fake credential, so that a login does not reveal that a user has none.
+def decoy_credential(mechanism: str, user: str, decoy_secret: bytes) -> ScramCredential:
+    """Return a fake SCRAM credential for a user who has none, so that a login does not reveal that.
 
-    It looks real and is the same on every call, and no password matches it.
+    It looks real, and no password matches it. Its salt is derived from the secret `decoy_secret`, so it is the
+    same on every call.
     """
-    salt = hmac.digest(key, f"{mechanism} {user}".encode(), "sha256")
-    zeros = bytes(hashlib.new(MECHANISMS[mechanism]).digest_size)
-    return ScramCredential(mechanism, ITERATIONS, salt, zeros, zeros)
+    salt = hmac.digest(decoy_secret, f"{mechanism} {user}".encode(), "sha256")
+    zero_key = bytes(hashlib.new(MECHANISMS[mechanism]).digest_size)
+    return ScramCredential(mechanism, ITERATIONS, salt, zero_key, zero_key)
 
 
 class ScramServer:
@@ -93,15 +95,26 @@ class ScramServer:
 
     def __init__(self, client_first: bytes) -> None:
         parts = _parse_message(_CLIENT_FIRST, client_first, "client-first")
-        self._gs2_header, acts_as, self._transcript, name, self._client_nonce = parts
-        if acts_as not in (None, name):
+        (
+            self._gs2_header,
+            authorization_id,
+            self._transcript,
+            escaped_user_name,
+            self._client_nonce,
+        ) = parts
+        if authorization_id not in (None, escaped_user_name):
             raise ScramFailed("a user cannot act as another user")
-        self.user = name.replace(b"=2C", b",").replace(b"=3D", b"=").decode(errors="replace")
+        self.user = (
+            escaped_user_name.replace(b"=2C", b",").replace(b"=3D", b"=").decode(errors="replace")
+        )
         """The user name that the client claims. It is unverified until `final_message` returns."""
 
-    def first_message(self, credential: ScramCredential, random: bytes) -> bytes:
+    def first_message(self, credential: ScramCredential, random_nonce_bytes: bytes) -> bytes:
         """Return SCRAM's server-first-message, which gives the client the nonce, salt and iterations."""
-        self._credential, self._nonce = credential, self._client_nonce + b64encode(random)
+        self._credential, self._nonce = (
+            credential,
+            self._client_nonce + b64encode(random_nonce_bytes),
+        )
         salt = b64encode(credential.salt)
         message = b"r=%b,s=%b,i=%d" % (self._nonce, salt, credential.iterations)
         self._transcript += b"," + message
@@ -135,17 +148,17 @@ class ScramClient:
     def __init__(self, mechanism: str, user: str, random: bytes) -> None:
         self._hash_name = MECHANISMS[mechanism]
         self._nonce = b64encode(random)
-        name = user.encode().replace(b"=", b"=3D").replace(b",", b"=2C")
-        self._transcript = b"n=%b,r=%b" % (name, self._nonce)
+        escaped_user_name = user.encode().replace(b"=", b"=3D").replace(b",", b"=2C")
+        self._transcript = b"n=%b,r=%b" % (escaped_user_name, self._nonce)
         self.first_message = _NO_CHANNEL_BINDING + self._transcript
         """The client-first-message."""
 
     def read_challenge(self, server_first: bytes) -> tuple[bytes, int]:
         """Read the server-first-message, and return the salt and iterations for `salted_password`."""
-        nonce, salt, count = _parse_message(_SERVER_FIRST, server_first, "server-first")
+        nonce, salt, iterations_text = _parse_message(_SERVER_FIRST, server_first, "server-first")
         if not nonce.startswith(self._nonce) or nonce == self._nonce:
             raise ScramFailed("the server-first-message belongs to another exchange")
-        if not ITERATIONS_MIN <= (iterations := int(count)) <= ITERATIONS_MAX:
+        if not ITERATIONS_MIN <= (iterations := int(iterations_text)) <= ITERATIONS_MAX:
             raise ScramFailed(
                 f"{iterations} iterations are asked for, {ITERATIONS_MIN} to {ITERATIONS_MAX} allowed"
             )
@@ -177,10 +190,12 @@ def _derive_keys(hash_name: str, salted_password_hash: bytes) -> tuple[bytes, by
     return client_key, hashlib.new(hash_name, client_key).digest(), server_key
 
 
-def _parse_message(pattern: re.Pattern[bytes], message: bytes, name: str) -> tuple[bytes, ...]:
+def _parse_message(
+    pattern: re.Pattern[bytes], message: bytes, message_name: str
+) -> tuple[bytes, ...]:
     match = pattern.fullmatch(message) if len(message) <= MESSAGE_BYTES_MAX else None
     if match is None:
-        raise ScramFailed(f"{len(message)} bytes are not a {name}-message of RFC 5802")
+        raise ScramFailed(f"{len(message)} bytes are not a {message_name}-message of RFC 5802")
     return match.groups()
 
 

@@ -1,11 +1,11 @@
 """Parses and verifies the shared access signatures of Azure Service Bus.
 
-A token has the form `SharedAccessSignature sr=RESOURCE&sig=SIGNATURE&se=EXPIRY&skn=KEY_ID_PATTERN`. The
-signature is the HMAC-SHA256 of the resource, a line feed and the expiry, as they stand in the token.
+A token has the form `SharedAccessSignature sr=RESOURCE&sig=SIGNATURE&se=EXPIRY&skn=KEY_ID`. The
+signature is the HMAC-SHA256 of the resource, a line feed and the expiry, as written in the token.
 
 HMAC replaces a key of more than 64 bytes by its SHA-256 hash (RFC 2104, section 2). An API key has
-85 bytes, so its stored hash verifies a signature. That hash can also make one, and so only a key
-with `shared_access` is accepted.
+85 bytes, so its stored hash is enough to verify a signature. That hash is also enough to make one,
+so only a key with `shared_access` is accepted.
 """
 
 from __future__ import annotations
@@ -20,8 +20,8 @@ from urllib.parse import unquote, unquote_plus
 from streamlog.model.access.entries import KEY_ID_PATTERN, ApiKey
 from streamlog.model.errors import Reason, StreamlogError
 
-_FIELD: Final = re.compile(r"[ &](sr|sig|se|skn)=([^&]*)")
-_RESOURCE: Final = re.compile(r"[a-zA-Z]+://[^/]+.*")
+_TOKEN_FIELD_PATTERN: Final = re.compile(r"[ &](sr|sig|se|skn)=([^&]*)")
+_RESOURCE_URL_PATTERN: Final = re.compile(r"[a-zA-Z]+://[^/]+.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ def parse_token_fields(token: str) -> dict[str, str]:
 
     Text that is no such token gives an empty result.
     """
-    return dict(_FIELD.findall(token))
+    return dict(_TOKEN_FIELD_PATTERN.findall(token))
 
 
 def parse_signature(fields: dict[str, str]) -> SharedAccessSignature | None:
@@ -63,7 +63,7 @@ def parse_signature(fields: dict[str, str]) -> SharedAccessSignature | None:
     if not re.fullmatch("[0-9]{1,19}", expiry):
         error_message = f"se is {expiry!a:.40}, but must be a time in Unix seconds"
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-    if not _RESOURCE.fullmatch(url := unquote_plus(resource)):
+    if not _RESOURCE_URL_PATTERN.fullmatch(url := unquote_plus(resource)):
         error_message = f"sr is {url!a:.40}, but must be a URL such as sb://HOST or sb://HOST/QUEUE"
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
     signed_bytes = f"{resource}\n{expiry}".encode()

@@ -1,10 +1,10 @@
 """Matches ACLs on MQTT topics, whose names are topic filters such as `sensors/{user}/#`.
 
-A name may begin with `VHOST:`. Otherwise it belongs to the default virtual host. A request names a
-topic or a filter in the same way. An allowance applies if it matches every topic of the request,
-and a denial applies if it matches any.
+An ACL's name may begin with `VHOST:`. Otherwise it belongs to the default virtual host. A request
+names a topic or a filter in the same way. An ACL that allows applies if it matches every topic of
+the request, and an ACL that denies applies if it matches any.
 
-A prefixed name, such as `default:news:`, matches every topic that begins with its text.
+The name of a prefix ACL, such as `default:news:`, matches every topic that begins with its text.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ PREFIX_DESCRIPTION: Final = (
     " ends the name of the virtual host, so write the prefix news: as default:news:"
 )
 _DEFAULT_VHOST: Final = "default"
-_VHOST: Final = re.compile("([a-zA-Z0-9_-]{1,62}):")
+_VHOST_PREFIX_PATTERN: Final = re.compile("([a-zA-Z0-9_-]{1,62}):")
 _SPECIAL_LEVELS: Final = ("+", "#", USER_PLACEHOLDER)
 _MISPLACED_WILDCARD: Final = re.compile(r"[+#*{}]|^%[uc]$")
 """The pattern that finds misplaced wildcards, and the placeholders of other brokers."""
@@ -51,7 +51,7 @@ def split_vhost_and_levels(name: str, *, prefixed: bool = False) -> Levels:
     if prefixed:
         *complete_levels, last_level = split_vhost_and_levels(name)
         return (*complete_levels, _LevelPrefix(last_level) if last_level else "+", "#")
-    vhost_match = _VHOST.match(name)
+    vhost_match = _VHOST_PREFIX_PATTERN.match(name)
     vhost, topic_filter = (
         (vhost_match[1], name[vhost_match.end() :]) if vhost_match else (_DEFAULT_VHOST, name)
     )
@@ -133,10 +133,14 @@ def _guess_intended_filter(name: str) -> str:
     return name.removesuffix(text) + "/".join(levels)
 
 
-def _qualify_with_vhost(vhost: str, text: str) -> str:
-    part = exchange_resource(vhost, "").removesuffix("/")
-    is_plain = part == _DEFAULT_VHOST and text != ANY and not _VHOST.match(text)
-    return text if is_plain else f"{part}:{text}"
+def _qualify_with_vhost(vhost: str, topic_filter: str) -> str:
+    acl_vhost_name = exchange_resource(vhost, "").removesuffix("/")
+    can_omit_vhost = (
+        acl_vhost_name == _DEFAULT_VHOST
+        and topic_filter != ANY
+        and not _VHOST_PREFIX_PATTERN.match(topic_filter)
+    )
+    return topic_filter if can_omit_vhost else f"{acl_vhost_name}:{topic_filter}"
 
 
 def covers(wide_filter: Levels, narrow_filter: Levels) -> bool:
@@ -153,10 +157,12 @@ def covers(wide_filter: Levels, narrow_filter: Levels) -> bool:
     return True
 
 
-def _level_covers(wide: str, narrow: str) -> bool:
-    if isinstance(wide, _LevelPrefix):
-        return narrow.startswith(wide)
-    return wide == "+" or (wide == narrow and not isinstance(narrow, _LevelPrefix))
+def _level_covers(wide_level: str, narrow_level: str) -> bool:
+    if isinstance(wide_level, _LevelPrefix):
+        return narrow_level.startswith(wide_level)
+    return wide_level == "+" or (
+        wide_level == narrow_level and not isinstance(narrow_level, _LevelPrefix)
+    )
 
 
 def filters_overlap(first_filter: Levels, second_filter: Levels) -> bool:

@@ -55,8 +55,8 @@ class Address(NamedTuple):
     @property
     def binding_key(self) -> str:
         """The key for a binding. ActiveMQ's wildcard `>` at the end of a topic becomes `#`."""
-        is_wild = self.exchange == TOPIC_EXCHANGE and self.key.rpartition(".")[2] == ">"
-        return self.key[:-1] + "#" if is_wild else self.key
+        ends_with_wildcard = self.exchange == TOPIC_EXCHANGE and self.key.rpartition(".")[2] == ">"
+        return self.key[:-1] + "#" if ends_with_wildcard else self.key
 
 
 def parse_address(text: str, *, is_topic: bool = False) -> Address:
@@ -67,16 +67,18 @@ def parse_address(text: str, *, is_topic: bool = False) -> Address:
             f"unknown destination {text[:300]!a}; use /queue/NAME, /topic/KEY, /amq/queue/NAME or"
             " /exchange/NAME/KEY",
         )
-    kind = match[1] or match[2] or ("topic" if is_topic else "queue")
-    parts = ["", match[3]]
-    if kind.startswith("exchange"):
-        parts = list(match[3].partition("/")[::2])
-    if kind.endswith("s"):
-        parts = [unquote(part, errors="surrogateescape") for part in parts]
+    destination_kind = match[1] or match[2] or ("topic" if is_topic else "queue")
+    exchange_and_key = ["", match[3]]
+    if destination_kind.startswith("exchange"):
+        exchange_and_key = list(match[3].partition("/")[::2])
+    if destination_kind.endswith("s"):
+        exchange_and_key = [unquote(part, errors="surrogateescape") for part in exchange_and_key]
     elif match[1]:
-        parts = [part.replace("%2F", "/") for part in parts]
-    for part in parts:
+        exchange_and_key = [part.replace("%2F", "/") for part in exchange_and_key]
+    for part in exchange_and_key:
         check_name("destination", part)
-    exchange = TOPIC_EXCHANGE if kind == "topic" else parts[0]
-    key = parts[1]
-    return Address(exchange, key, kind == "queue" and not key.startswith(RESERVED_PREFIXES))
+    exchange = TOPIC_EXCHANGE if destination_kind == "topic" else exchange_and_key[0]
+    key = exchange_and_key[1]
+    return Address(
+        exchange, key, destination_kind == "queue" and not key.startswith(RESERVED_PREFIXES)
+    )

@@ -50,7 +50,10 @@ _RETRY_ARGUMENTS: Final[Mapping[str, _AllowedValues]] = {
     "x-delayed-retry-min": range(DURATION_MS_MAX + 1),
     "x-delayed-retry-max": range(1 << 63),
 }
-"""The queue arguments of RabbitMQ 4.3. Before cluster version 17, they were stored unchecked."""
+"""The allowed values of RabbitMQ 4.3's queue arguments for delayed retries.
+
+Before cluster version 17, these arguments were stored unchecked.
+"""
 ARGUMENT_VERSIONS: Final = {
     **dict.fromkeys(SERVICE_BUS_ARGUMENTS, VERSION_WITH_STREAMS),
     **dict.fromkeys(_RETRY_ARGUMENTS, VERSION_WITH_DELAYED_RETRIES),
@@ -97,18 +100,21 @@ class QueueOptions(NamedTuple):
     dead_letter_expired: bool = True
     """Whether expired messages go to the dead-letter exchange. Otherwise they are dropped."""
     retry_type: str | None = None
-    """Which returned messages are delayed. If it is set, only failures count as deliveries."""
+    """Which requeued messages wait before their next delivery: "all", "failed", "returned" or "disabled".
+
+    This is `x-delayed-retry-type`. If it is set, only failed deliveries count as delivery attempts.
+    """
     retry_min_ms: int = 0
     retry_max_ms: int = DURATION_MS_MAX
 
-    def retry_delay_ms(self, failures: int, *, has_failed: bool) -> int:
+    def retry_delay_ms(self, failure_count: int, *, has_failed: bool) -> int:
         """Return how long a requeued message waits before its next delivery.
 
-        `failures` counts the message's failed deliveries, including this one if it has failed.
+        `failure_count` counts the message's failed deliveries, including this one if it has failed.
         """
         if self.retry_type not in ("all", "failed" if has_failed else "returned"):
             return 0
-        return min(self.retry_min_ms * max(1, failures), self.retry_max_ms, DURATION_MS_MAX)
+        return min(self.retry_min_ms * max(1, failure_count), self.retry_max_ms, DURATION_MS_MAX)
 
     def by_argument_name(self) -> dict[str, object]:
         """Return the options as a dict whose keys are the names of the `x-` arguments."""
@@ -234,15 +240,15 @@ def _invalid_argument_error(name: str, reason: str) -> StreamlogError:
 
 
 @lru_cache(maxsize=256)
-def exchange_options(type_: str, arguments: str) -> ExchangeOptions:
+def exchange_options(exchange_type: str, arguments: str) -> ExchangeOptions:
     """Return the type by which an exchange matches messages, and its alternate exchange."""
     values = {"x-delayed-type": None, **json.loads(arguments)}
-    if type_ == DELAYED_EXCHANGE_TYPE:
-        type_ = checked_argument(values, "x-delayed-type", EXCHANGE_TYPES)
-    elif type_ not in EXCHANGE_TYPES:
-        error_message = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_EXCHANGE_TYPE}"
+    if exchange_type == DELAYED_EXCHANGE_TYPE:
+        exchange_type = checked_argument(values, "x-delayed-type", EXCHANGE_TYPES)
+    elif exchange_type not in EXCHANGE_TYPES:
+        error_message = f"unknown exchange type {exchange_type!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_EXCHANGE_TYPE}"
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-    return ExchangeOptions(type_, checked_argument(values, "alternate-exchange", str))
+    return ExchangeOptions(exchange_type, checked_argument(values, "alternate-exchange", str))
 
 
 def parse_header_binding(arguments: str) -> tuple[bool, dict[str, Any]]:

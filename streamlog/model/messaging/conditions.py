@@ -34,18 +34,18 @@ def compile_binding_filter(arguments: str) -> MessagePredicate | None:
     """
     if "x-streamlog-" not in arguments:
         return None
-    values = json.loads(arguments)
+    parsed_arguments = json.loads(arguments)
     predicates = list[MessagePredicate]()
-    if NO_LOCAL in values:
+    if NO_LOCAL in parsed_arguments:
         predicates.append(
-            lambda message: message.properties.get("client_id", "") != values[NO_LOCAL]
+            lambda message: message.properties.get("client_id", "") != parsed_arguments[NO_LOCAL]
         )
-    if SELECTOR in values:
-        predicates.append(compile_selector(str(values[SELECTOR])))
-    if SQL_FILTER in values:
-        predicates.append(compile_sql_filter(str(values[SQL_FILTER])))
-    if CORRELATION_FILTER in values:
-        predicates.append(_compile_correlation_filter(values[CORRELATION_FILTER]))
+    if SELECTOR in parsed_arguments:
+        predicates.append(compile_selector(str(parsed_arguments[SELECTOR])))
+    if SQL_FILTER in parsed_arguments:
+        predicates.append(compile_sql_filter(str(parsed_arguments[SQL_FILTER])))
+    if CORRELATION_FILTER in parsed_arguments:
+        predicates.append(_compile_correlation_filter(parsed_arguments[CORRELATION_FILTER]))
     if len(predicates) > 1:
         return lambda message: all(predicate(message) for predicate in predicates)
     return predicates[0] if predicates else None

@@ -16,7 +16,7 @@ EXPIRED: Final = "expired"
 MAX_LENGTH_REACHED: Final = "maxlen"
 DELIVERY_LIMIT: Final = "delivery_limit"
 DEATH_ENTRIES_MAX: Final = 100
-"""The most pairs of a queue and a reason that `x-death` lists."""
+"""The most entries in a dead letter's `x-death` header, which has one for each queue and reason."""
 REJECTION_HEADERS_HEADER: Final = "x-death-given"
 """The header that lists the names of the headers that a consumer added when it rejected a message."""
 
@@ -84,10 +84,10 @@ def make_dead_letter(
         death["original-expiration"] = properties.pop("expiration")
     for index, earlier_death in enumerate(deaths):
         if (earlier_death.get("queue"), earlier_death.get("reason")) == (queue, reason):
-            count = to_json_value(earlier_death.get("count"))
+            death_count = to_json_value(earlier_death.get("count"))
             death = {
                 **earlier_death,
-                "count": count % (1 << 62) + 1 if isinstance(count, int) else 1,
+                "count": death_count % (1 << 62) + 1 if isinstance(death_count, int) else 1,
             }
             del deaths[index]
             break
@@ -96,13 +96,13 @@ def make_dead_letter(
     for name, value in (("queue", queue), ("reason", reason), ("exchange", message.exchange)):
         headers.setdefault(f"x-first-death-{name}", value)
         headers[f"x-last-death-{name}"] = value
-    if (key := options.dead_letter_routing_key) is None:
-        key = message.routing_key
+    if (routing_key := options.dead_letter_routing_key) is None:
+        routing_key = message.routing_key
     else:
         headers.pop("CC", None)
     deaths_since_rejection = takewhile(lambda entry: entry.get("reason") != REJECTED, deaths)
     dead_letter = Envelope(
-        options.dead_letter_exchange or "", key, properties, headers, is_dead_letter=True
+        options.dead_letter_exchange or "", routing_key, properties, headers, is_dead_letter=True
     )
     dead_letter.protocol_details = message.protocol_details
     return dead_letter, [str(entry.get("queue")) for entry in deaths_since_rejection]

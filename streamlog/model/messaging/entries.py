@@ -37,9 +37,10 @@ LIVE: Final = "live"
 EXACT: Final = "exact"
 WORDS: Final = "words"
 GLOB: Final = "glob"
-"""The kind of live route whose key is a Redis pattern.
+"""The kind of a live subscription whose key is a Redis glob pattern, such as `news.*`.
 
-With EXACT, the key is a routing key. With WORDS, it is a binding key with wildcards.
+The other kinds are EXACT, whose key is a routing key, and WORDS, whose key is a binding key with
+wildcards.
 """
 
 
@@ -83,10 +84,10 @@ class CatalogQueue(NamedTuple):
     auto_delete: bool = False
     arguments: str = "{}"
     session: int = 0
-    """The id of the only session that may use the queue, or 0 if it is not exclusive."""
+    """The id of the client connection that has exclusive use of the queue, or 0 if it is not exclusive."""
     node: int = 0
     member: int = 0
-    """The id of the process whose memory holds a transient queue."""
+    """The catalog member id of the node process whose memory holds this queue, if it is transient."""
     was_consumed: bool = False
     """Whether a stored queue that is deleted when unused has ever had a consumer."""
     forward_to: str = ""
@@ -103,7 +104,7 @@ class CatalogQueue(NamedTuple):
     That is so if it was created as a Redis list, and nobody has declared or bound it since.
     """
     fence: int = 0
-    """A random token while a conditional deletion is under way, or else 0.
+    """A random token that blocks the queue while it is being deleted as unused or empty, or else 0.
 
     No node serves the queue while it has one.
     """
@@ -146,7 +147,10 @@ class CatalogBinding(NamedTuple):
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
     stamp: tuple[int, ...] = ()
-    """The term and the round in which a hub last declared the binding. An older command is ignored."""
+    """The version of the hub's command that last declared this binding: its Raft term and sequence number.
+
+    The catalog ignores a command with an older version, such as a delayed one from a former leader.
+    """
 
     @classmethod
     def from_destination_label(cls, vhost: str, label: str) -> CatalogBinding:
@@ -199,13 +203,13 @@ class LiveRoute(NamedTuple):
     group: str = ""
     node: int = 0
     number: int = 0
-    """A random number, by which other nodes address the route."""
+    """A random number that identifies this entry when other nodes send messages for its subscriptions."""
     subscribers: int = 0
     owner: str = ""
 
     @property
     def identity(self) -> tuple[str, int, str, str, str]:
-        """The fields that identify the route. Subscriptions that agree in them share the route."""
+        """The fields that identify this entry. Subscriptions on one node that agree in them share the entry."""
         return self.vhost, self.member, self.kind, self.key, self.group
 
 
@@ -240,5 +244,5 @@ ENTRY_KINDS: Final[dict[type, EntryKind]] = {
 
 def entry_key(entry: CatalogEntry) -> bytes:
     """Return the 16 bytes that identify an entry. They are stored, so they must never change."""
-    kind, count = ENTRY_KINDS[type(entry)]
-    return hashlib.sha256(json.dumps([kind, *entry[:count]]).encode()).digest()[:16]
+    kind_name, key_field_count = ENTRY_KINDS[type(entry)]
+    return hashlib.sha256(json.dumps([kind_name, *entry[:key_field_count]]).encode()).digest()[:16]

@@ -64,17 +64,25 @@ _HEADER_BY_PROPERTY: Final = {
 }
 _HEADER_BY_PROPERTY["priority"] = PRIORITY_HEADER
 _PROPERTY_BY_HEADER: Final = {header: name for name, header in _HEADER_BY_PROPERTY.items()}
-_EXPIRATION = _HEADER_BY_PROPERTY["expiration"]
-_GROUP_ID = _HEADER_BY_PROPERTY["group_id"]
-_EXCHANGE = "streamlog.exchange"
-_TYPES = "streamlog.types"
+_EXPIRATION_HEADER = _HEADER_BY_PROPERTY["expiration"]
+_GROUP_ID_HEADER = _HEADER_BY_PROPERTY["group_id"]
+_EXCHANGE_NAME_HEADER = "streamlog.exchange"
+_HEADER_TYPES_HEADER = "streamlog.types"
 _OVERFLOW_HEADERS = "streamlog.headers"
-_DIED = "streamlog.died"
-_ORIGINAL = "streamlog.original"
+_DEAD_LETTER_MARK_HEADER = "streamlog.died"
+_PROTOCOL_DETAILS_HEADER = "streamlog.original"
 _RESERVED_HEADERS: Final = frozenset(
-    (*_PROPERTY_BY_HEADER, _DIED, _ORIGINAL, _EXCHANGE, _TYPES, _OVERFLOW_HEADERS, "")
+    (
+        *_PROPERTY_BY_HEADER,
+        _DEAD_LETTER_MARK_HEADER,
+        _PROTOCOL_DETAILS_HEADER,
+        _EXCHANGE_NAME_HEADER,
+        _HEADER_TYPES_HEADER,
+        _OVERFLOW_HEADERS,
+        "",
+    )
 )
-_CACHED_BYTES_MAX: Final = 400
+_CACHED_ENVELOPE_RECORD_BYTES_MAX: Final = 400
 _to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -95,7 +103,7 @@ class Envelope:
     protocol_details: bytes = b""
     """Protocol-specific data that the other fields cannot express, prefixed by the protocol's name.
 
-    Other protocols ignore them. Any producer can write them, so an adapter must validate them.
+    Other protocols ignore this data. Any producer can write it, so an adapter must validate it.
     """
     _encoded: bytes | None = field(default=None, init=False, repr=False, compare=False)
     _lower_case_headers: Table | None = field(default=None, init=False, repr=False, compare=False)
@@ -122,11 +130,11 @@ class Envelope:
             if name in properties:
                 add_header(name=header, value=to_bytes(str(properties[name])))
         if self.exchange:
-            add_header(name=_EXCHANGE, value=to_bytes(self.exchange))
+            add_header(name=_EXCHANGE_NAME_HEADER, value=to_bytes(self.exchange))
         if self.is_dead_letter:
-            add_header(name=_DIED)
+            add_header(name=_DEAD_LETTER_MARK_HEADER)
         if self.protocol_details:
-            add_header(name=_ORIGINAL, value=self.protocol_details)
+            add_header(name=_PROTOCOL_DETAILS_HEADER, value=self.protocol_details)
         separate_headers: Table = {}
         overflow_headers: Table = {}
         for name, value in (self.headers or {}).items():
@@ -149,7 +157,7 @@ class Envelope:
                 )
                 add_header(name=name, value=encoded_value)
         if types_by_name:
-            add_header(name=_TYPES, value=_to_json(types_by_name).encode())
+            add_header(name=_HEADER_TYPES_HEADER, value=_to_json(types_by_name).encode())
         return record
 
     @classmethod
@@ -160,9 +168,9 @@ class Envelope:
             or (b"" if record_header.HasField("value") else None)
             for record_header in record.headers
         }
-        exchange = raw_headers.pop(_EXCHANGE, None) or b""
-        is_dead_letter = raw_headers.pop(_DIED, b"") is None
-        protocol_details = raw_headers.pop(_ORIGINAL, None) or b""
+        exchange = raw_headers.pop(_EXCHANGE_NAME_HEADER, None) or b""
+        is_dead_letter = raw_headers.pop(_DEAD_LETTER_MARK_HEADER, b"") is None
+        protocol_details = raw_headers.pop(_PROTOCOL_DETAILS_HEADER, None) or b""
         properties = dict[str, Any]()
         for header in list(filter(_PROPERTY_BY_HEADER.__contains__, raw_headers)):
             name = _PROPERTY_BY_HEADER[header]
@@ -171,11 +179,11 @@ class Envelope:
             if number_limit is None or (raw_value.isdigit() and int(raw_value) < number_limit):
                 properties[name] = to_text(raw_value) if number_limit is None else int(raw_value)
                 del raw_headers[header]
-        key = to_text(record.key[:TEXT_BYTES_MAX])
+        routing_key = to_text(record.key[:TEXT_BYTES_MAX])
         headers = _decode_headers(raw_headers) if raw_headers else None
         return cls(
             to_text(exchange[:TEXT_BYTES_MAX]),
-            key,
+            routing_key,
             properties,
             headers,
             is_dead_letter,
@@ -183,18 +191,18 @@ class Envelope:
         )
 
 
-def decode_message(data: bytes) -> tuple[Envelope, bytes]:
+def decode_message(encoded_record: bytes) -> tuple[Envelope, bytes]:
     """Return the envelope and the body of a serialized record. Similar records share an envelope."""
-    body = (record := Record.FromString(data)).value
-    if len(data) - len(body) > _CACHED_BYTES_MAX:
+    body = (record := Record.FromString(encoded_record)).value
+    if len(encoded_record) - len(body) > _CACHED_ENVELOPE_RECORD_BYTES_MAX:
         return Envelope.from_record(record), body
     record.ClearField("value")
     return _cached_envelope(record.SerializeToString()), body
 
 
 @lru_cache(maxsize=4_096)
-def _cached_envelope(data: bytes) -> Envelope:
-    return Envelope.from_record(Record.FromString(data))
+def _cached_envelope(encoded_record: bytes) -> Envelope:
+    return Envelope.from_record(Record.FromString(encoded_record))
 
 
 def _decode_headers(raw_headers: dict[str, bytes | None]) -> Table:
@@ -206,12 +214,16 @@ def _decode_headers(raw_headers: dict[str, bytes | None]) -> Table:
     ):  # Only Kafka's names can be longer.
         return {to_text(name.encode()[:TEXT_BYTES_MAX]): value for name, value in headers.items()}
     try:
-        types_by_name = {**json.loads(headers.pop(_TYPES))} if _TYPES in headers else {}
-        for name, kind in types_by_name.items():
+        types_by_name = (
+            {**json.loads(headers.pop(_HEADER_TYPES_HEADER))}
+            if _HEADER_TYPES_HEADER in headers
+            else {}
+        )
+        for name, type_description in types_by_name.items():
             headers[name] = (
                 raw_headers[name]
-                if kind == "bytes"
-                else from_json_value(json.loads(headers[name]), kind)
+                if type_description == "bytes"
+                else from_json_value(json.loads(headers[name]), type_description)
             )
     except (KeyError, TypeError, ValueError, RecursionError):
         pass  # Another producer has written the record, and the remaining headers stay text.
@@ -222,7 +234,7 @@ def _decode_headers(raw_headers: dict[str, bytes | None]) -> Table:
 
 def expiration_ms(record: Record) -> int | None:
     """Return the time to live that a message's record asks for in a queue, or None if it has none."""
-    if (headers := record.headers) and (first_header := headers[0]).name == _EXPIRATION:
+    if (headers := record.headers) and (first_header := headers[0]).name == _EXPIRATION_HEADER:
         if first_header.value == ALREADY_EXPIRED.encode():
             return -60_000  # This is more than any allowance for the time that storing takes.
         return int(digits) if (digits := first_header.value[:20]).isdigit() else None
@@ -232,6 +244,6 @@ def expiration_ms(record: Record) -> int | None:
 def group_id(record: Record) -> bytes | None:
     """Return the message group of a record's message, or None if it has none."""
     for header in record.headers[:2]:
-        if header.name == _GROUP_ID:
+        if header.name == _GROUP_ID_HEADER:
             return header.value
     return None

@@ -12,7 +12,7 @@ from typing import Final
 
 from streamlog.model.messaging.values import to_bytes
 
-_TOKEN: Final = re.compile(rb"\[(\^?)((?>\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
+_GLOB_TOKEN_PATTERN: Final = re.compile(rb"\[(\^?)((?>\\.|[^\]]-.|[^\]])*+)\]?|\\?(.)", re.DOTALL)
 _CLASS_MEMBER: Final = re.compile(rb"\\(.)|(.)(?:-(.))?", re.DOTALL)
 
 
@@ -21,18 +21,18 @@ def compile_glob(pattern: str) -> Callable[[str], bool]:
 
     Matching takes time proportional to at most the product of the two lengths.
     """
-    parts = [b""]
-    for token in _TOKEN.finditer(to_bytes(pattern)):
+    regexes_between_stars = [b""]
+    for token in _GLOB_TOKEN_PATTERN.finditer(to_bytes(pattern)):
         if token[0] == b"*":
-            parts.append(b"")
+            regexes_between_stars.append(b"")
         elif token[3] is None:
-            parts[-1] += _character_class_regex(token[2], is_negated=bool(token[1]))
+            regexes_between_stars[-1] += _character_class_regex(token[2], is_negated=bool(token[1]))
         else:
-            parts[-1] += b"." if token[0] == b"?" else re.escape(token[3])
+            regexes_between_stars[-1] += b"." if token[0] == b"?" else re.escape(token[3])
     # A part between two stars may take its first occurrence, so it never has to be tried again.
-    middle_regex = b"".join(b"(?>.*?%s)" % part for part in parts[1:-1])
-    end_regex = b".*" + parts[-1] if len(parts) > 1 else b""
-    matches = re.compile(parts[0] + middle_regex + end_regex, re.DOTALL).fullmatch
+    middle_regex = b"".join(b"(?>.*?%s)" % part for part in regexes_between_stars[1:-1])
+    end_regex = b".*" + regexes_between_stars[-1] if len(regexes_between_stars) > 1 else b""
+    matches = re.compile(regexes_between_stars[0] + middle_regex + end_regex, re.DOTALL).fullmatch
     return lambda name: matches(to_bytes(name)) is not None
 
 

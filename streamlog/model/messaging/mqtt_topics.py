@@ -12,7 +12,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.names import TOPIC_EXCHANGE, check_name
 
 _SWAP_SEPARATORS: Final = str.maketrans("/.+*", "./*+")
-_TO_TOPIC: Final = str.maketrans("/.+*#\0", "./*___")
+_KEY_TO_TOPIC_TRANSLATION: Final = str.maketrans("/.+*#\0", "./*___")
 
 
 def key_of_topic(topic: str) -> str:
@@ -26,25 +26,25 @@ def key_of_topic(topic: str) -> str:
     return topic.translate(_SWAP_SEPARATORS)
 
 
-def pattern_of_filter(text: str) -> str:
+def pattern_of_filter(topic_filter: str) -> str:
     """Convert an MQTT topic filter to the equivalent AMQP binding key. Raises INVALID_REQUEST."""
-    check_name("MQTT topic filter", text)
-    levels = text.split("/")
+    check_name("MQTT topic filter", topic_filter)
+    levels = topic_filter.split("/")
     if levels[-1] == "#":
         levels.pop()
-    literal = "".join(level for level in levels if level != "+")
-    if not text or "+" in literal or "#" in literal or "\0" in literal:
+    literal_text = "".join(level for level in levels if level != "+")
+    if not topic_filter or "+" in literal_text or "#" in literal_text or "\0" in literal_text:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
-            f"the MQTT topic filter {text!a} is invalid: it must not be empty, + must be a whole"
+            f"the MQTT topic filter {topic_filter!a} is invalid: it must not be empty, + must be a whole"
             " level, and # must be the whole last level",
         )
-    return text.translate(_SWAP_SEPARATORS)
+    return topic_filter.translate(_SWAP_SEPARATORS)
 
 
 def topic_of_key(key: str) -> str:
     """Convert any routing key to a valid MQTT topic. Characters that MQTT forbids are replaced."""
-    return key.translate(_TO_TOPIC).encode(errors="replace").decode() or "_"
+    return key.translate(_KEY_TO_TOPIC_TRANSLATION).encode(errors="replace").decode() or "_"
 
 
 def filter_of_pattern(pattern: str) -> str:

@@ -12,11 +12,17 @@ from streamlog.model.messaging.values import to_bytes
 DEFAULT_VHOST: Final = "/"
 NAME_BYTES_MAX: Final = 255
 STORED_PREFIX: Final = "mq."
-"""The prefix of the topics and native queues that hold stored queues."""
+"""The prefix of the names of the topics and native queues that hold the messages of stored queues."""
 TOPIC_PREFIX: Final = "streamlog.topic."
-"""The prefix that makes the name of a binding's queue or source exchange stand for a topic."""
+"""The prefix by which a broker client names a topic where a binding expects a queue or an exchange.
+
+For example, `streamlog.topic.orders` stands for the topic `orders`.
+"""
 NATIVE_PREFIX: Final = "streamlog.queue."
-"""The prefix that makes the queue name of a consumer stand for a native queue."""
+"""The prefix by which a broker client names a native queue when it consumes.
+
+For example, `streamlog.queue.jobs` stands for the native queue `jobs`.
+"""
 FORWARDER_PREFIX: Final = "streamlog.forward."
 """The prefix of the internal queues that publish a topic's records or delayed messages to an exchange."""
 DELAY_PREFIX: Final = f"{FORWARDER_PREFIX}@"

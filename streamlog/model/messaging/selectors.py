@@ -20,11 +20,17 @@ from streamlog.model.messaging.values import Scalar
 
 SELECTOR: Final = "x-streamlog-selector"
 NO_LOCAL: Final = "x-streamlog-not-from"
-"""The binding argument that leaves out the messages of one client id. SELECTOR holds a JMS selector."""
+"""The binding argument that excludes the messages published by one client id, as JMS's noLocal does.
+
+SELECTOR is the binding argument that holds a JMS selector.
+"""
 SELECTOR_CHARACTERS_MAX: Final = 4_096
 DEPTH_MAX: Final = 32
 LIKE_STEPS_MAX: Final = 1 << 20
-"""The highest product of a value's and a pattern's length for LIKE. Above it, the result is unknown."""
+"""The limit on the work of one LIKE test, measured as the value's length times the pattern's length.
+
+Above this limit, the test's result is unknown, as with SQL's NULL.
+"""
 
 Expression = Callable[[Envelope], Any]
 TOKEN_PATTERN: Final = re.compile(
@@ -112,20 +118,20 @@ class SelectorParser:
 
     def _parse_comparison(self) -> Expression:
         left_operand = self._parse_sum()
-        if sign := self._accept_token(*_COMPARISONS):
+        if comparison_operator := self._accept_token(*_COMPARISONS):
             right_operand = self._parse_sum()
             return lambda message: compare_values(
-                sign, left_operand(message), right_operand(message)
+                comparison_operator, left_operand(message), right_operand(message)
             )
         if self._accept_token("IS"):
-            is_not = bool(self._accept_token("NOT"))
+            is_negated = bool(self._accept_token("NOT"))
             self._expect_token("NULL")
-            return lambda message: (left_operand(message) is None) != is_not
+            return lambda message: (left_operand(message) is None) != is_negated
         if not self._accept_token("NOT"):
             return self._parse_membership(left_operand) or left_operand
-        if (test := self._parse_membership(left_operand)) is None:
+        if (membership_test := self._parse_membership(left_operand)) is None:
             raise self._unexpected_token_error("BETWEEN, IN or LIKE")
-        return _negate_expression(test)
+        return _negate_expression(membership_test)
 
     def _parse_membership(self, left_operand: Expression) -> Expression | None:
         """Parse a BETWEEN, IN or LIKE test of `left_operand`, or return None if none follows."""
@@ -139,11 +145,11 @@ class SelectorParser:
             )
         if self._accept_token("IN"):
             self._expect_token("(")
-            texts = {self._parse_string()}
+            listed_strings = {self._parse_string()}
             while self._accept_token(","):
-                texts.add(self._parse_string())
+                listed_strings.add(self._parse_string())
             self._expect_token(")")
-            return partial(_evaluate_text_test, left_operand, texts.__contains__)
+            return partial(_evaluate_text_test, left_operand, listed_strings.__contains__)
         if self._accept_token("LIKE"):
             pattern = self._parse_string()
             escape = self._parse_string() if self._accept_token("ESCAPE") else None
@@ -153,16 +159,17 @@ class SelectorParser:
         return None
 
     def _parse_sum(self) -> Expression:
-        products = {
+        multiplicative_operators = {
             "*": partial(apply_arithmetic, operator.mul),
             "/": partial(apply_arithmetic, _divide),
         }
-        sums = {
+        additive_operators = {
             "+": partial(apply_arithmetic, operator.add),
             "-": partial(apply_arithmetic, operator.sub),
         }
         return self._parse_operator_chain(
-            partial(self._parse_operator_chain, self._parse_operand, products), sums
+            partial(self._parse_operator_chain, self._parse_operand, multiplicative_operators),
+            additive_operators,
         )
 
     def _parse_operand(self) -> Expression:
@@ -211,14 +218,14 @@ class SelectorParser:
             raise self._unexpected_token_error("text between single quotes")
         return self._tokens.pop()[1:-1].replace("''", "'")
 
-    def _parse_nested(self, part: Callable[[], Expression]) -> Expression:
+    def _parse_nested(self, parse_expression: Callable[[], Expression]) -> Expression:
         """Parse a nested expression, and enforce DEPTH_MAX."""
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._syntax_error(f"it is nested more than {DEPTH_MAX} levels deep")
-        result = part()
+        expression = parse_expression()
         self._depth -= 1
-        return result
+        return expression
 
     def _accept_token(self, *choices: str) -> str:
         """Consume and return the next token if it is one of the choices, or else return ""."""
@@ -278,16 +285,20 @@ def _are_numbers(left_value: Any, right_value: Any) -> bool:
     return type(left_value) in (int, float) and type(right_value) in (int, float)
 
 
-def compare_values(sign: str, left_value: Any, right_value: Any) -> bool | None:
-    """Compare two values. Values of unlike types are neither equal nor unequal."""
+def compare_values(comparison_operator: str, left_value: Any, right_value: Any) -> bool | None:
+    """Compare two values with an operator such as "=" or "<", as a JMS selector does.
+
+    Return None, which means unknown, if either value is None. Values of unlike types are neither equal
+    nor unequal, so every comparison of them is False. Integers and floats count as alike.
+    """
     if left_value is None or right_value is None:
         return None
-    is_alike = type(left_value) is type(right_value) and (
-        isinstance(left_value, str) or sign in ("=", "<>")
+    are_comparable = type(left_value) is type(right_value) and (
+        isinstance(left_value, str) or comparison_operator in ("=", "<>")
     )
-    return (is_alike or _are_numbers(left_value, right_value)) and _COMPARISONS[sign](
-        left_value, right_value
-    )
+    return (are_comparable or _are_numbers(left_value, right_value)) and _COMPARISONS[
+        comparison_operator
+    ](left_value, right_value)
 
 
 def apply_arithmetic(function: Callable[[Any, Any], Any], left_value: Any, right_value: Any) -> Any:

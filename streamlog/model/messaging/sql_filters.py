@@ -24,7 +24,10 @@ from streamlog.model.messaging.values import Scalar
 
 FILTER_CHARACTERS_MAX: Final = 1_024
 JOINED_CHARACTERS_MAX: Final = 4_096
-"""The longest text that `+` may produce. A longer result is unknown."""
+"""The longest string that the operator `+` may produce in a Service Bus SQL filter.
+
+A longer result counts as unknown, as SQL's NULL does.
+"""
 SYSTEM_PROPERTIES: Final = {
     "CorrelationId": "correlation_id",
     "MessageId": "message_id",
@@ -35,7 +38,10 @@ SYSTEM_PROPERTIES: Final = {
     "ReplyToSessionId": "sb_reply_to_group_id",
     "ContentType": "content_type",
 }
-"""The envelope's name for each property that rules can test, in their order on the wire."""
+"""The `Envelope` property name for each Service Bus system property that a rule's filter can test.
+
+The entries are in the order in which Service Bus sends these properties.
+"""
 
 _SYSTEM_PROPERTIES_LOWER: Final = {"subject": "type"} | {
     k.lower(): v for k, v in SYSTEM_PROPERTIES.items()
@@ -78,16 +84,18 @@ class _FilterParser(SelectorParser):
         return is_among
 
     def _parse_sum(self) -> Expression:
-        functions = {"*": operator.mul, "/": _quotient, "%": _remainder}
-        products = {
-            sign: partial(apply_arithmetic, function) for sign, function in functions.items()
+        functions_by_operator = {"*": operator.mul, "/": _quotient, "%": _remainder}
+        multiplicative_operators = {
+            operator_token: partial(apply_arithmetic, function)
+            for operator_token, function in functions_by_operator.items()
         }
-        sums: dict[str, Any] = {
+        additive_operators: dict[str, Any] = {
             "+": _add_or_concatenate,
             "-": partial(apply_arithmetic, operator.sub),
         }
         return self._parse_operator_chain(
-            partial(self._parse_operator_chain, self._parse_operand, products), sums
+            partial(self._parse_operator_chain, self._parse_operand, multiplicative_operators),
+            additive_operators,
         )
 
     def _parse_operand(self) -> Expression:
@@ -136,9 +144,9 @@ class _FilterParser(SelectorParser):
         self._tokens[-1] = re.sub("^0+(?=[0-9])", "", self._tokens[-1])  # There are no octals.
         return super()._parse_number()
 
-    def _accept_token_pair(self, word: str, sign: str) -> bool:
-        return self._tokens[-2:-1] == [sign] and bool(
-            self._accept_token(word) and self._accept_token(sign)
+    def _accept_token_pair(self, first_token: str, second_token: str) -> bool:
+        return self._tokens[-2:-1] == [second_token] and bool(
+            self._accept_token(first_token) and self._accept_token(second_token)
         )
 
 

@@ -59,8 +59,10 @@ def to_json_value(value: Value) -> Any:
 
 def header_text(value: Value) -> str:
     """Format a value as text, for a protocol whose headers have no other types."""
-    simple = "" if value is None else to_json_value(value)
-    return simple if isinstance(simple, str) else json.dumps(simple, separators=(",", ":"))
+    json_value = "" if value is None else to_json_value(value)
+    return (
+        json_value if isinstance(json_value, str) else json.dumps(json_value, separators=(",", ":"))
+    )
 
 
 def describe_type(value: Value) -> Any:
@@ -74,37 +76,39 @@ def describe_type(value: Value) -> Any:
     return "bytes" if isinstance(value, bytes) else _TYPE_NAMES[type(value)]
 
 
-def from_json_value(value: Any, kind: Any, depth: int = 0) -> Value:
+def from_json_value(value: Any, type_description: Any, depth: int = 0) -> Value:
     """Restore a value from its JSON form and its type description. This is the inverse of `to_json_value`.
 
     Raises ValueError if the two do not match, which is possible because any producer can write a
     record.
     """
-    match kind, value:
+    match type_description, value:
         case "text", str():
             return to_text(to_bytes(value))
         case ("null", None) | ("bool", bool()) | ("float64", float()):
             return value  # type: ignore[no-any-return]
-        case str(), int() if value in INTEGER_RANGES.get(kind, ()):
-            return int(value) if kind == "int64" else Scalar(kind, int(value))
+        case str(), int() if value in INTEGER_RANGES.get(type_description, ()):
+            return (
+                int(value) if type_description == "int64" else Scalar(type_description, int(value))
+            )
         case "float32", float() if not _FLOAT32_MAX < abs(value) < float("inf"):
-            return Scalar(kind, value)
-        case "decimal", [int(decimal_places), int(digits)] if not (
-            decimal_places >> 8 or digits >> 32
+            return Scalar(type_description, value)
+        case "decimal", [int(decimal_places), int(unscaled_value)] if not (
+            decimal_places >> 8 or unscaled_value >> 32
         ):
-            return Scalar(kind, (decimal_places, digits))
+            return Scalar(type_description, (decimal_places, unscaled_value))
         case "bytes", str():
             return b64decode(value)
         case list(), list() if depth < DEPTH_MAX:
             return [
-                from_json_value(element, element_kind, depth + 1)
-                for element, element_kind in zip(value, kind, strict=True)
+                from_json_value(element, element_type, depth + 1)
+                for element, element_type in zip(value, type_description, strict=True)
             ]
         case dict(), dict() if depth < DEPTH_MAX and all(
             len(to_bytes(name)) < 1 << 8 for name in value
         ):
             return {
-                name: from_json_value(member, kind.get(name), depth + 1)
+                name: from_json_value(member, type_description.get(name), depth + 1)
                 for name, member in value.items()
             }
     raise ValueError("a value does not have its stated type")

@@ -121,7 +121,7 @@ class ListenerConfig:
 
     name: str
     protocol: str
-    """One of PROTOCOLS."""
+    """The name of the listener's protocol and transport, such as "mqtt-tls". It is a key of PROTOCOLS."""
     bind: str
     advertised: str = ""
     """The address at which clients reach the listener. Empty means the same as `bind`."""

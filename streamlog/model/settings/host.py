@@ -1,4 +1,4 @@
-"""Defines the types of the settings that describe a host."""
+"""Defines the setting types for a machine that runs nodes: its name, process count and node ids."""
 
 from __future__ import annotations
 

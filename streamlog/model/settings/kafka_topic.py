@@ -1,17 +1,18 @@
 """Translates topic settings between Kafka's names and values and the native ones.
 
 Each of Kafka's settings is of one of three kinds:
-
 - It has a native counterpart, and is translated.
 - It tunes a mechanism that does not exist here, and has no effect.
 - It asks for behaviour that a topic cannot have, such as unclean elections, and is refused.
 
-A topic also stores each accepted value as it was declared, under the key `kafka.NAME`. DescribeConfigs
-reports that value, so tools that compare a topic with its declaration find no drift (ADR 45).
+A topic also stores each accepted value as the Kafka client gave it, under the key `kafka.NAME`.
+DescribeConfigs reports that value, so tools that compare a topic with what they have set find no
+drift (ADR 45).
 
-The settings of the cleaner and of tiered storage are a special case, because earlier releases
-accepted them without effect. They travel only as declarations, which every metadata leader accepts, and the leader
-derives the native settings with `overrides_from_kafka_prefixed`.
+The settings of compaction and of tiered storage are a special case, because earlier releases
+accepted them without effect. They are sent to the metadata leader only under their `kafka.NAME`
+keys, which a leader of any release accepts. The leader then derives the native settings with
+`overrides_from_kafka_prefixed`.
 """
 
 from __future__ import annotations
@@ -74,7 +75,7 @@ _KAFKA_NAME_BY_KEY: Final = {
     "max.batch.bytes": "max.message.bytes",
     "compression.level": "compression.zstd.level",
 }
-_NATIVE_ONLY: Final = (
+_NATIVE_ONLY_SETTING_KEYS: Final = (
     "deduplication.window.ms",
     "merge.batches",
     KEY_VALIDATION,
@@ -101,11 +102,15 @@ TIER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
 }
 """The settings of tiered storage, with Kafka's ranges. Their native keys equal Kafka's names."""
 DERIVED_SETTINGS: Final = {**CLEANER_SETTINGS, **TIER_SETTINGS}
-"""The settings whose native values the metadata leader derives from their Kafka declarations."""
+"""The Kafka topic settings for compaction and tiered storage, by name.
+
+They are sent to the metadata leader only as `kafka.NAME` overrides, from which that leader derives
+the native values.
+"""
 NATIVE_KEY_BY_KAFKA_NAME: Final = {
     _KAFKA_NAME_BY_KEY.get(key, key): key
     for key in TOPIC_SETTINGS
-    if key not in _NATIVE_ONLY and key not in DERIVED_SETTINGS
+    if key not in _NATIVE_ONLY_SETTING_KEYS and key not in DERIVED_SETTINGS
 }
 """The native key of each Kafka setting that is translated directly, by Kafka's name."""
 _KAFKA_VALUE_BY_NATIVE: Final = {
@@ -128,8 +133,8 @@ _CLAMPED_SETTINGS: Final = {
 They only tune the storage, so the nearest native value will do.
 """
 
-_MIN_IN_SYNC: Final = "min.insync.replicas"
-_TIMESTAMP_DIFFERENCE: Final = "message.timestamp.difference.max.ms"
+_MIN_IN_SYNC_REPLICAS_SETTING: Final = "min.insync.replicas"
+_TIMESTAMP_DIFFERENCE_SETTING: Final = "message.timestamp.difference.max.ms"
 _TIMESTAMP_DIFFERENCE_KEYS: Final = (
     "message.timestamp.before.max.ms",
     "message.timestamp.after.max.ms",
@@ -138,7 +143,7 @@ _TIMESTAMP_DIFFERENCE_KEYS: Final = (
 _THROTTLED_REPLICAS_SETTING: Final = _PatternSetting(
     "", r"(\*|\d+:\d+( *, *\d+:\d+)*)?", "* or PARTITION:NODE pairs"
 )
-_WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
+_SETTINGS_WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "compression.gzip.level": IntegerSetting(-1, -1, 9),
     "compression.lz4.level": IntegerSetting(9, 1, 17),
     "file.delete.delay.ms": IntegerSetting(60_000, 0, _LONG_MAX),
@@ -149,7 +154,7 @@ _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "leader.replication.throttled.replicas": _THROTTLED_REPLICAS_SETTING,
     "message.downconversion.enable": BooleanSetting(True),
     "message.format.version": _PatternSetting("3.0-IV1", r"\d[-.\w]{2,30}", "a Kafka version"),
-    _MIN_IN_SYNC: IntegerSetting(1, 1, _INT_MAX),
+    _MIN_IN_SYNC_REPLICAS_SETTING: IntegerSetting(1, 1, _INT_MAX),
     "preallocate": BooleanSetting(False),
     "remote.log.copy.disable": BooleanSetting(False),
     "remote.log.delete.on.disable": BooleanSetting(False),
@@ -165,15 +170,18 @@ _REFUSED_IF_TRUE: Final = {
         "it is not supported, because a replica that lacks acknowledged records is never elected"
     ),
 }
-_ALWAYS_SATISFIED: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
+_ALWAYS_SATISFIED: Final = (_MIN_IN_SYNC_REPLICAS_SETTING, "flush.messages", "flush.ms")
 """The settings whose every accepted value is satisfied, because a majority fsyncs each write."""
 _REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
-"""The settings that are reported only if declared, because a tool could not copy them to Kafka 4."""
+"""The Kafka topic settings that Kafka 4 has removed.
+
+They are reported only if a client has set them, because a tool could not copy them to Kafka 4.
+"""
 KAFKA_SETTING_NAMES: Final = (
     *NATIVE_KEY_BY_KAFKA_NAME,
     *DERIVED_SETTINGS,
-    *_WITHOUT_EFFECT,
-    _TIMESTAMP_DIFFERENCE,
+    *_SETTINGS_WITHOUT_EFFECT,
+    _TIMESTAMP_DIFFERENCE_SETTING,
 )
 
 
@@ -184,7 +192,7 @@ def native_keys_for_kafka_setting(name: str) -> tuple[str, ...]:
     """
     if name not in KAFKA_SETTING_NAMES:
         raise unknown_key_error(name, KAFKA_SETTING_NAMES, "a topic")
-    if name == _TIMESTAMP_DIFFERENCE:
+    if name == _TIMESTAMP_DIFFERENCE_SETTING:
         return _TIMESTAMP_DIFFERENCE_KEYS
     return (NATIVE_KEY_BY_KAFKA_NAME[name],) if name in NATIVE_KEY_BY_KAFKA_NAME else ()
 
@@ -197,12 +205,15 @@ def overrides_from_kafka_settings(
     Raises StreamlogError(INVALID_CONFIG), with Kafka's name, for the first value that is refused.
     """
     overrides: dict[str, str] = {}
-    for name in sorted(values, key=lambda name: name != _TIMESTAMP_DIFFERENCE):
+    for name in sorted(values, key=lambda name: name != _TIMESTAMP_DIFFERENCE_SETTING):
         kafka_value, native_value = _parse_kafka_value(name, values[name])
         overrides |= dict.fromkeys(native_keys_for_kafka_setting(name), native_value)
         majority = replication_factor // 2 + 1
         # Kafka, too, waits for no more replicas than there are.
-        if name == _MIN_IN_SYNC and min(int(kafka_value), replication_factor) > majority:
+        if (
+            name == _MIN_IN_SYNC_REPLICAS_SETTING
+            and min(int(kafka_value), replication_factor) > majority
+        ):
             reason = f"writes wait for a majority of {replication_factor} replicas"
             raise invalid_value_error(name, kafka_value, f"1 to {majority}, as {reason}")
     return overrides
@@ -253,7 +264,7 @@ def check_kafka_prefixed_override(key: str, text: str) -> None:
 
 def is_kafka_setting_ignored(name: str, text: str) -> bool:
     """Return whether this value of a Kafka topic setting is accepted but has no effect in streamlog."""
-    if name in _WITHOUT_EFFECT and name not in _ALWAYS_SATISFIED:
+    if name in _SETTINGS_WITHOUT_EFFECT and name not in _ALWAYS_SATISFIED:
         return _parse_kafka_value(name, text)[0] != _kafka_default_text(name)
     return name == "compression.type" and text in _PASS_THROUGH_CODECS
 
@@ -265,14 +276,14 @@ def config_to_kafka_settings(config: TopicConfig, replication_factor: int) -> di
     """
     values = {
         name: _kafka_default_text(name)
-        for name in _WITHOUT_EFFECT
+        for name in _SETTINGS_WITHOUT_EFFECT
         if name not in _REMOVED_IN_KAFKA_4
     }
-    values[_MIN_IN_SYNC] = str(replication_factor // 2 + 1)
+    values[_MIN_IN_SYNC_REPLICAS_SETTING] = str(replication_factor // 2 + 1)
     for name in (*NATIVE_KEY_BY_KAFKA_NAME, *DERIVED_SETTINGS):
         text = config.value_text(NATIVE_KEY_BY_KAFKA_NAME.get(name, name))
-        is_endless = name.endswith((".max.ms", MAX_COMPACTION_LAG)) and text == str(UNLIMITED)
-        values[name] = str(_LONG_MAX) if is_endless else _KAFKA_VALUE_BY_NATIVE.get(text, text)
+        is_unlimited = name.endswith((".max.ms", MAX_COMPACTION_LAG)) and text == str(UNLIMITED)
+        values[name] = str(_LONG_MAX) if is_unlimited else _KAFKA_VALUE_BY_NATIVE.get(text, text)
     if not config.remote_storage_enable:  # The local limits are not in force.
         values |= {name: setting.format(setting.default) for name, setting in TIER_SETTINGS.items()}
     for name in TIER_SETTINGS:  # Kafka refuses -1 unless the whole retention is unlimited too.
@@ -307,7 +318,7 @@ def split_cleanup_policy(text: str) -> list[str]:
 
 
 def _kafka_default_text(name: str) -> str:
-    return _WITHOUT_EFFECT[name].format(_WITHOUT_EFFECT[name].default)
+    return _SETTINGS_WITHOUT_EFFECT[name].format(_SETTINGS_WITHOUT_EFFECT[name].default)
 
 
 def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
@@ -322,7 +333,7 @@ def _parse_kafka_value(name: str, raw_text: str | None) -> tuple[str, str]:
     base_setting = (
         TOPIC_SETTINGS[native_keys[0]]
         if native_keys
-        else DERIVED_SETTINGS.get(name) or _WITHOUT_EFFECT[name]
+        else DERIVED_SETTINGS.get(name) or _SETTINGS_WITHOUT_EFFECT[name]
     )
     setting = replace(base_setting, key=name)
     if not native_keys:

@@ -16,9 +16,9 @@ class WebSocketRules:
     """The conventions for running a client protocol over WebSocket: subprotocols, port and path."""
 
     subprotocols: tuple[str, ...]
-    """The names that a client may offer, with the preferred one first."""
+    """The WebSocket subprotocol names that a client may offer, with the preferred one first."""
     port: int
-    """The customary port."""
+    """The customary port for this client protocol over WebSocket."""
     path: str
     """The customary path, for printed URLs. A listener accepts any path."""
     allows_text_messages: bool = False
@@ -33,7 +33,7 @@ class ClientApi:
     clients_label: str
     """The name that messages to the user have for this API's clients, such as "MQTT clients"."""
     port: int = 0
-    """The customary port of a messaging protocol, or 0 for the APIs of the log."""
+    """The customary port of a messaging protocol such as MQTT, or 0 for the native and Kafka APIs."""
     websocket: WebSocketRules | None = None
 
 

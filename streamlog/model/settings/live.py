@@ -52,18 +52,18 @@ class LiveSettings:
         """
         changed_settings: dict[str, str] = {}
         restart_only_changes: dict[str, str] = {}
-        values: dict[str, object] = {}
+        new_values_by_field: dict[str, object] = {}
         for key, setting in NODE_SETTINGS.items():
             value = getattr(new_config, field_name_of(key))
             if value == getattr(self._current, field_name_of(key)):
                 continue
             if setting.live:
                 changed_settings[key] = setting.format(value)
-                values[field_name_of(key)] = value
+                new_values_by_field[field_name_of(key)] = value
             else:
                 restart_only_changes[key] = setting.format(value)
         if changed_settings:
-            self._current = replace(self._current, **values)  # type: ignore[arg-type]
+            self._current = replace(self._current, **new_values_by_field)  # type: ignore[arg-type]
             for listener in self._listeners:
                 listener(self._current)
         return SettingsChange(changed_settings, restart_only_changes)

@@ -115,7 +115,7 @@ class NodeConfig:
         "The nodes that store the cluster's metadata. Give every node the same list. If it is"
         " empty, this node is the only controller.",
     )
-    """Pairs of node id and address, sorted by node id."""
+    """The id and the address of each controller, sorted by node id."""
     bootstrap: bool = setting(
         BooleanSetting(False),
         "Whether the controllers form a new cluster when all their data directories are empty."
@@ -125,7 +125,7 @@ class NodeConfig:
         " bootstrap, still works. It is unrelated to the --bootstrap option of other commands,"
         " which names nodes to connect to.",
     )
-    """The setting new.cluster."""
+    """Whether the controllers form a new cluster. Operators write this setting as `new.cluster`."""
     insecure: bool = setting(
         BooleanSetting(False),
         "Whether an unsecured node may listen on addresses other than loopback. A node is"
@@ -695,10 +695,12 @@ class NodeConfig:
             ):
                 allowed_description = "an advertised address that clients can reach: name=protocol@host:port/host:port"
                 raise invalid_value_error("listeners", listener, allowed_description)
-        names = [listener.name for listener in self.listeners if listener.api != GRPC]
+        non_grpc_listener_names = [
+            listener.name for listener in self.listeners if listener.api != GRPC
+        ]
         for name in proxies_by_listener(self.proxy_protocol):
-            if name not in names:
-                valid_names = ", ".join(names) or "there is none"
+            if name not in non_grpc_listener_names:
+                valid_names = ", ".join(non_grpc_listener_names) or "there is none"
                 allowed_description = (
                     f"use the name of one of `listeners` that is not for gRPC ({valid_names})"
                 )
@@ -717,8 +719,8 @@ class NodeConfig:
         listener = next(
             candidate for candidate in self.listeners if candidate.name == listener_name
         )
-        is_local = self.loopback_passwords and is_loopback(host_of(listener.bind))
-        return is_local or listener.protocol not in CLEAR_TEXT_PROTOCOLS
+        is_allowed_on_loopback = self.loopback_passwords and is_loopback(host_of(listener.bind))
+        return is_allowed_on_loopback or listener.protocol not in CLEAR_TEXT_PROTOCOLS
 
     @property
     def is_controller(self) -> bool:

@@ -18,11 +18,13 @@ def proxies_by_listener(text: str) -> dict[str, list[IpNetwork]]:
 
     Raises ValueError.
     """
-    networks: dict[str, list[IpNetwork]] = {}
+    networks_by_listener: dict[str, list[IpNetwork]] = {}
     for entry in text.split(",") if text else []:
-        name, _, network = entry.partition("=")
-        networks.setdefault(name.strip(), []).append(ip_network(network.strip()))
-    return networks
+        listener_name, _, network = entry.partition("=")
+        networks_by_listener.setdefault(listener_name.strip(), []).append(
+            ip_network(network.strip())
+        )
+    return networks_by_listener
 
 
 @dataclass(frozen=True, slots=True)

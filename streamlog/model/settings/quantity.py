@@ -75,15 +75,15 @@ def format_quantity(value: int, unit: str) -> str:
         return str(value)
     if unit == "ms":
         text = ""
-        for name, size in _MS_BY_UNIT.items():
-            if name != "w" and value >= size:
-                text += f"{value // size}{name}"
+        for unit_name, size in _MS_BY_UNIT.items():
+            if unit_name != "w" and value >= size:
+                text += f"{value // size}{unit_name}"
                 value %= size
         return text
-    name = "B"
+    unit_name = "B"
     size = 1
-    for larger, its_size in _BINARY_SIZE_UNITS.items():
-        if value % its_size == 0:
-            name = larger
-            size = its_size
-    return f"{value // size} {name}{unit.removeprefix('bytes')}"
+    for candidate_unit, candidate_unit_bytes in _BINARY_SIZE_UNITS.items():
+        if value % candidate_unit_bytes == 0:
+            unit_name = candidate_unit
+            size = candidate_unit_bytes
+    return f"{value // size} {unit_name}{unit.removeprefix('bytes')}"

@@ -28,9 +28,12 @@ LEASE_MS_MIN: Final = 100
 PRIORITY_LEVELS_MAX: Final = 10
 PRIORITY_HEADER: Final = "priority"
 TOPIC_DELETED_LABEL: Final = "pubsub.topic_deleted"
-"""The label of a queue that the Pub/Sub gateway has paused because its topic was deleted."""
+"""The label that the Pub/Sub gateway puts on a queue that it has paused because its topic was deleted."""
 CREDIT_MAX: Final = 50_000
-"""The most credit that a Consume stream may have, and the most receipts that it may take over."""
+"""The most messages that a worker may ask for in advance, as credit, on one Consume stream of a queue.
+
+It is also the most receipts of earlier deliveries that a stream may take over.
+"""
 RECEIVE_MESSAGES_MAX: Final = 1_000
 RECEIVE_WAIT_MS_MAX: Final = 60 * SECOND_MS
 RESULTS_WAIT_MS_MAX: Final = 5_000

@@ -27,12 +27,14 @@ CERTS_DIR_FILES: Final = {
     "tls.ca.file": "ca.crt",
     "tls.client.ca.file": "ca.crt",
 }
-_PEER_FILES: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
-_LISTENER_FILES: Final = ("tls.cert.file", "tls.key.file")
+_PEER_TLS_FILE_KEYS: Final = ("peer.cert.file", "peer.key.file", "peer.ca.file")
+_LISTENER_TLS_FILE_KEYS: Final = ("tls.cert.file", "tls.key.file")
 _REQUIRED_BY_SETTING: Final = {
-    **dict.fromkeys(_PEER_FILES, _PEER_FILES),
-    **dict.fromkeys((*_LISTENER_FILES, "tls.ca.file", "tls.client.ca.file"), _LISTENER_FILES),
-    "operations.tls": (*_LISTENER_FILES, "operations.bind"),
+    **dict.fromkeys(_PEER_TLS_FILE_KEYS, _PEER_TLS_FILE_KEYS),
+    **dict.fromkeys(
+        (*_LISTENER_TLS_FILE_KEYS, "tls.ca.file", "tls.client.ca.file"), _LISTENER_TLS_FILE_KEYS
+    ),
+    "operations.tls": (*_LISTENER_TLS_FILE_KEYS, "operations.bind"),
     "oidc.issuer": ("oidc.audience",),
     **dict.fromkeys(
         ("oidc.audience", "oidc.jwks.url", "oidc.ca.file", "oidc.roles.claim"), ("oidc.issuer",)
@@ -42,8 +44,8 @@ _REQUIRED_BY_SETTING: Final = {
 a node unsecured by mistake.
 """
 _REQUIRED_BY_PROTOCOL: Final = {
-    **{name: _LISTENER_FILES if each.has_tls else () for name, each in PROTOCOLS.items()},
-    **dict.fromkeys(MUTUAL_TLS_PROTOCOLS, (*_LISTENER_FILES, "tls.client.ca.file")),
+    **{name: _LISTENER_TLS_FILE_KEYS if each.has_tls else () for name, each in PROTOCOLS.items()},
+    **dict.fromkeys(MUTUAL_TLS_PROTOCOLS, (*_LISTENER_TLS_FILE_KEYS, "tls.client.ca.file")),
 }
 
 
@@ -87,7 +89,7 @@ def check_security(config: SecuritySettingsSource) -> None:
         if value := config[key]:
             _require_companion_settings(config, key, value, required_keys)
     if config["peer.tls"] != "off":
-        _require_companion_settings(config, "peer.tls", config["peer.tls"], _PEER_FILES)
+        _require_companion_settings(config, "peer.tls", config["peer.tls"], _PEER_TLS_FILE_KEYS)
     _require_companion_settings(
         config,
         "bind.protocol",

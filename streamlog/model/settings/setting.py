@@ -75,7 +75,12 @@ class Setting(ABC, Generic[T]):
     def unit(self) -> str:
         """The unit of a numeric setting, or an empty string."""
         return next(
-            (unit for end, unit in _UNIT_BY_KEY_SUFFIX.items() if self.key.endswith(end)), ""
+            (
+                unit
+                for key_suffix, unit in _UNIT_BY_KEY_SUFFIX.items()
+                if self.key.endswith(key_suffix)
+            ),
+            "",
         )
 
     @property
@@ -96,17 +101,21 @@ class Setting(ABC, Generic[T]):
         return str(self.check(value))
 
 
-def setting(kind: Setting[T], documentation: str, *, live: bool = False) -> T:
-    """Declare a dataclass field as a setting. The key is derived from the field's name."""
-    documented_setting = replace(kind, documentation=documentation, live=live)
-    return field(default=kind.default, metadata={"setting": documented_setting})
+def setting(setting_type: Setting[T], documentation: str, *, live: bool = False) -> T:
+    """Declare a dataclass field as a setting, with its type, default and range in `setting_type`.
+
+    The setting's key is derived from the field's name. With `live`, a change takes effect without a
+    restart.
+    """
+    documented_setting = replace(setting_type, documentation=documentation, live=live)
+    return field(default=setting_type.default, metadata={"setting": documented_setting})
 
 
-def settings_of(config: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
+def settings_of(config_class: type[DataclassInstance]) -> Mapping[str, Setting[Any]]:
     """Return the settings that the dataclass declares, by key."""
     keys_by_field = {
         config_field: resolve_renamed_key(config_field.name.replace("_", "."))
-        for config_field in fields(config)
+        for config_field in fields(config_class)
     }
     return MappingProxyType(
         {
@@ -147,7 +156,7 @@ class IntegerSetting(Setting[int]):
             description += f" {self.unit}"
         if self.unit in _EXAMPLE_BY_UNIT:
             minimum_text, maximum_text = (
-                format_quantity(end, self.unit) for end in (self.minimum, self.maximum)
+                format_quantity(bound, self.unit) for bound in (self.minimum, self.maximum)
             )
             description += f" ({minimum_text} to {maximum_text})"
         if self.unlimited is not None:
@@ -217,10 +226,10 @@ class BooleanSetting(Setting[bool]):
         return "true or false"
 
     def parse(self, text: str) -> bool:
-        lower = text.lower()
-        if lower in _TRUE_WORDS:
+        lower_case_text = text.lower()
+        if lower_case_text in _TRUE_WORDS:
             return True
-        if lower in _FALSE_WORDS:
+        if lower_case_text in _FALSE_WORDS:
             return False
         raise invalid_value_error(self.key, text, self.allowed_values)
 
@@ -305,7 +314,11 @@ def unknown_key_error(
 def parse_settings(
     values: Mapping[str, str], settings: Mapping[str, Setting[Any]], owner_description: str
 ) -> dict[str, object]:
-    """Parse text values by key. Raises StreamlogError(INVALID_CONFIG) for the first invalid one."""
+    """Parse and validate the text of each setting in `values`, and return the typed values by key.
+
+    `settings` has the known settings, and `owner_description` says whose they are, such as "a topic".
+    Raises StreamlogError(INVALID_CONFIG) for the first invalid one.
+    """
     values_by_key: dict[str, object] = {}
     for key in sorted(values):
         setting = settings.get(resolve_renamed_key(key))

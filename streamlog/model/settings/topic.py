@@ -302,7 +302,7 @@ class TopicConfig:
         return increases
 
     def value_text(self, key: str) -> str:
-        """Return the effective value of a known key as text."""
+        """Return the topic's effective value for the setting `key`, as text. The key must be a known one."""
         return TOPIC_SETTINGS[key].format(getattr(self, field_name_of(key)))
 
 

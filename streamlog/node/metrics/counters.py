@@ -20,4 +20,5 @@ class NodeCounters:
         self.calls = CallCounters(self.traffic.count_error)
         self.loop_lag_ms = Histogram()
         self.connections = self.connections_max = 0
-        """The open connections at the last check, and their limit. Both are 0 while unknown."""
+        """The node's number of open connections at the last check, and its limit. Both are 0 while unknown.
+        """

@@ -55,40 +55,42 @@ def help_text(metric: MetricInfo) -> str:
     return f"{metric.meaning} {metric.advice}"
 
 
-def _metric_family(metric: MetricInfo, values: dict[LabelValues, SampleValue]) -> Metric:
+def _metric_family(metric: MetricInfo, values_by_labels: dict[LabelValues, SampleValue]) -> Metric:
     name = metric.name
-    text = help_text(metric)
+    help_line = help_text(metric)
     labels = metric.labels
     match metric.kind:
         case MetricKind.COUNTER:
-            counter = CounterMetricFamily(name.removesuffix("_total"), text, labels=labels)
-            for key, number in _numeric_values(values):
-                counter.add_metric(key, number)
+            counter = CounterMetricFamily(name.removesuffix("_total"), help_line, labels=labels)
+            for label_values, number in _numeric_values(values_by_labels):
+                counter.add_metric(label_values, number)
             return counter
         case MetricKind.GAUGE:
-            gauge = GaugeMetricFamily(name, text, labels=labels)
-            for key, number in _numeric_values(values):
-                gauge.add_metric(key, number)
+            gauge = GaugeMetricFamily(name, help_line, labels=labels)
+            for label_values, number in _numeric_values(values_by_labels):
+                gauge.add_metric(label_values, number)
             return gauge
         case MetricKind.HISTOGRAM:
-            histogram = HistogramMetricFamily(name, text, labels=labels)
-            for key, value in values.items():
+            histogram = HistogramMetricFamily(name, help_line, labels=labels)
+            for label_values, value in values_by_labels.items():
                 assert isinstance(value, HistogramValue)
                 buckets = [(_bucket_bound_text(bound), count) for bound, count in value.buckets]
-                histogram.add_metric(key, buckets, value.total)
+                histogram.add_metric(label_values, buckets, value.total)
             return histogram
         case MetricKind.SUMMARY:
-            summary = SummaryMetricFamily(name, text, labels=labels)
-            for key, value in values.items():
+            summary = SummaryMetricFamily(name, help_line, labels=labels)
+            for label_values, value in values_by_labels.items():
                 assert isinstance(value, SummaryValue)
-                summary.add_metric(key, value.count, value.total)
+                summary.add_metric(label_values, value.count, value.total)
             return summary
 
 
-def _numeric_values(values: dict[LabelValues, SampleValue]) -> Iterable[tuple[LabelValues, float]]:
-    for key, value in values.items():
+def _numeric_values(
+    values_by_labels: dict[LabelValues, SampleValue],
+) -> Iterable[tuple[LabelValues, float]]:
+    for label_values, value in values_by_labels.items():
         assert isinstance(value, int | float)
-        yield key, value
+        yield label_values, value
 
 
 def _bucket_bound_text(bound: float) -> str:

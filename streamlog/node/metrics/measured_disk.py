@@ -55,13 +55,13 @@ class MeasuredDisk:
         return _MeasuredFile(file, self._clock, self._counters, "journal" if journal else "direct")
 
     async def sync_directory(self, path: str) -> None:
-        watch = _OperationTimer(self._clock, self._counters, "directory")
+        timer = _OperationTimer(self._clock, self._counters, "directory")
         try:
             await self._disk.sync_directory(path)
         except OSError:
-            watch.record_failure()
+            timer.record_failure()
             raise
-        watch.record_success()
+        timer.record_success()
 
 
 class _MeasuredFile:
@@ -81,22 +81,22 @@ class _MeasuredFile:
         self.close = file.close
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
-        watch = _OperationTimer(self._clock, self._counters, self._write_metric_label)
+        timer = _OperationTimer(self._clock, self._counters, self._write_metric_label)
         try:
             await self._file.write_durable(offset, buffers)
         except OSError:
-            watch.record_failure()
+            timer.record_failure()
             raise
-        watch.record_success()
+        timer.record_success()
 
     async def sync(self) -> None:
-        watch = _OperationTimer(self._clock, self._counters, "sync")
+        timer = _OperationTimer(self._clock, self._counters, "sync")
         try:
             await self._file.sync()
         except OSError:
-            watch.record_failure()
+            timer.record_failure()
             raise
-        watch.record_success()
+        timer.record_success()
 
 
 class _OperationTimer:

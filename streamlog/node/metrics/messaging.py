@@ -1,4 +1,4 @@
-"""Reads the state and the counters of the messaging core into samples."""
+"""Collects the metrics of the messaging core, such as connection and message counts, for a scrape."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ def _sample_mqtt_hubs(samples: MetricSamples, hubs: list[Hub], now_ms: float) ->
     samples.add_counter_or_gauge("streamlog_mqtt_sessions", hub_summary.sessions)
     mailboxes = [hub.state.mailboxes for hub in hubs]
     full_session_count = sum(
-        sum(map(hub_mailboxes.is_nearly_full, hub_mailboxes.non_empty))
+        sum(map(hub_mailboxes.is_nearly_full, hub_mailboxes.non_empty_mailboxes))
         for hub_mailboxes in mailboxes
     )
     samples.add_counter_or_gauge("streamlog_mqtt_full_sessions", full_session_count)

@@ -1,4 +1,4 @@
-"""Holds the values of the catalog's metrics at one moment.
+"""Holds the values of a node's metrics at the moment of one Prometheus scrape.
 
 They are collected on the event loop and then passed, as plain numbers, to the HTTP thread.
 """
@@ -72,11 +72,13 @@ class MetricSamples:
         )
 
     def _add_sample(
-        self, name: str, value: SampleValue, labels: LabelValues, *kinds: MetricKind
+        self, name: str, value: SampleValue, labels: LabelValues, *allowed_kinds: MetricKind
     ) -> None:
         metric = METRICS.get(name)
         invariant(
-            metric is not None and metric.kind in kinds and len(metric.labels) == len(labels),
+            metric is not None
+            and metric.kind in allowed_kinds
+            and len(metric.labels) == len(labels),
             "a sample is of a metric of the catalog",
             name=name,
             labels=labels,

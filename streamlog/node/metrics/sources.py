@@ -1,4 +1,4 @@
-"""Reads the state and the counters of a node's parts into samples.
+"""Collects a node's Prometheus metric values (samples) from its subsystems and counters.
 
 All functions run on the event loop. They change nothing, except that they prune the counters of
 deleted topics.
@@ -42,12 +42,12 @@ def sample_counters(samples: MetricSamples, counters: NodeCounters) -> None:
     samples.add_counter_or_gauge("streamlog_connections_open", counters.connections)
     samples.add_counter_or_gauge("streamlog_connections_limit", counters.connections_max)
     traffic = counters.traffic
-    failed_logins = 0
+    failed_login_count = 0
     for (method, reason), count in sorted(traffic.error_counts.items()):
         samples.add_counter_or_gauge("streamlog_node_errors_total", count, method, reason)
-        failed_logins += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
+        failed_login_count += count if reason == Reason.AUTHENTICATION_FAILED.name else 0
     # Always report it, even as 0: Prometheus sees no increase in a series that begins with a burst.
-    samples.add_counter_or_gauge("streamlog_logins_failed_total", failed_logins)
+    samples.add_counter_or_gauge("streamlog_logins_failed_total", failed_login_count)
     samples.add_histogram_ms("streamlog_produce_latency_seconds", traffic.produce_latency_ms)
     samples.add_histogram_ms("streamlog_commit_latency_seconds", traffic.commit_ms)
     samples.add_counter_or_gauge("streamlog_fetch_disk_reads_total", traffic.disk_fetches)
@@ -120,10 +120,10 @@ def sample_node_parts(
     samples.add_counter_or_gauge(
         "streamlog_node_clock_certain", clock.deletion_time_ms() is not None
     )
-    for usage in QuotaKind:
-        throttled_s = parts.access.quotas.throttled_ms[usage] / 1_000
+    for quota_kind in QuotaKind:
+        throttled_s = parts.access.quotas.throttled_ms[quota_kind] / 1_000
         samples.add_counter_or_gauge(
-            "streamlog_quota_throttled_seconds_total", throttled_s, usage.value
+            "streamlog_quota_throttled_seconds_total", throttled_s, quota_kind.value
         )
     _sample_topics(samples, counters.traffic, view)
     _sample_memory_budgets(samples, parts)
@@ -149,7 +149,7 @@ def _sample_topics(samples: MetricSamples, counters: TrafficCounters, view: Clus
         assert topic is not None
         if view.purpose_of(topic) == QUEUE_PURPOSE:
             continue  # A sum would drop when a queue is deleted, which a counter must not.
-        for name, value in (
+        for metric_name, value in (
             ("streamlog_produce_batches_total", topic_counters.produced_batches),
             ("streamlog_produce_records_total", topic_counters.produced_records),
             ("streamlog_produce_bytes_total", topic_counters.produced_bytes),
@@ -159,14 +159,14 @@ def _sample_topics(samples: MetricSamples, counters: TrafficCounters, view: Clus
             ("streamlog_fetch_bytes_total", topic_counters.fetched_bytes),
             ("streamlog_fetch_follower_bytes_total", topic_counters.follower_fetched_bytes),
         ):
-            samples.add_counter_or_gauge(name, value, topic.name)
+            samples.add_counter_or_gauge(metric_name, value, topic.name)
 
 
 def _sample_memory_budgets(samples: MetricSamples, parts: NodeParts) -> None:
     data_plane = parts.data
     replication_budget = parts.raft.budget
     subscribe_budget = parts.native.records.large_message_budget
-    for name, used_bytes, limit_bytes in (
+    for budget_name, used_bytes, limit_bytes in (
         ("produce", data_plane.produce_budget.used, data_plane.produce_budget.limit),
         ("fetch", data_plane.fetch_budget.used, data_plane.fetch_budget.limit),
         ("subscribe", subscribe_budget.used, subscribe_budget.limit),
@@ -177,8 +177,8 @@ def _sample_memory_budgets(samples: MetricSamples, parts: NodeParts) -> None:
         ),
         ("received", replication_budget.unsynced_bytes, replication_budget.unsynced_bytes_max),
     ):
-        samples.add_counter_or_gauge("streamlog_budget_used_bytes", used_bytes, name)
-        samples.add_counter_or_gauge("streamlog_budget_limit_bytes", limit_bytes, name)
+        samples.add_counter_or_gauge("streamlog_budget_used_bytes", used_bytes, budget_name)
+        samples.add_counter_or_gauge("streamlog_budget_limit_bytes", limit_bytes, budget_name)
     samples.add_counter_or_gauge(
         "streamlog_budget_waits_total", data_plane.produce_budget.wait_count, "produce"
     )
@@ -195,7 +195,7 @@ def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig
     counters = store.counters
     journal = store.journal
     settings = store.settings
-    files = store.segment_logs.resources.files
+    open_segment_files = store.segment_logs.resources.files
     for name, value in (
         ("streamlog_storage_appended_bytes_total", counters.appended_bytes),
         ("streamlog_storage_direct_bytes_total", counters.direct_bytes),
@@ -213,8 +213,8 @@ def _sample_storage(samples: MetricSamples, parts: NodeParts, config: NodeConfig
         ("streamlog_checkpoints_total", counters.checkpoints),
         ("streamlog_disk_free_bytes", store.space.free_bytes),
         ("streamlog_disk_reserve_bytes", config.disk_reserve_bytes),
-        ("streamlog_segment_files_open", files.open_count),
-        ("streamlog_segment_files_limit", files.limit),
+        ("streamlog_segment_files_open", open_segment_files.open_count),
+        ("streamlog_segment_files_limit", open_segment_files.limit),
     ):
         samples.add_counter_or_gauge(name, value)
     for file_kind, written_bytes in (
@@ -237,11 +237,11 @@ def _sample_storage_damage(samples: MetricSamples, parts: NodeParts) -> None:
         ("streamlog_scrub_bytes_total", scrubber.scrubbed_bytes),
     ):
         samples.add_counter_or_gauge(name, value)
-    for result, rounds in (
-        ("complete", scrubber.complete_rounds),
-        ("incomplete", scrubber.incomplete_rounds),
+    for result, round_count in (
+        ("complete", scrubber.complete_round_count),
+        ("incomplete", scrubber.incomplete_round_count),
     ):
-        samples.add_counter_or_gauge("streamlog_scrub_rounds_total", rounds, result)
+        samples.add_counter_or_gauge("streamlog_scrub_rounds_total", round_count, result)
 
 
 def _sample_disk_usage(samples: MetricSamples, view: ClusterView, survey: ReplicaSurvey) -> None:
@@ -249,23 +249,23 @@ def _sample_disk_usage(samples: MetricSamples, view: ClusterView, survey: Replic
     for topic_id, usage in survey.use_by_topic.items():
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
-            is_of_queue = view.purpose_of(topic) == QUEUE_PURPOSE
+            is_queue_topic = view.purpose_of(topic) == QUEUE_PURPOSE
             usages_by_label.setdefault(
-                STORED_QUEUES_LABEL if is_of_queue else topic.name, []
+                STORED_QUEUES_LABEL if is_queue_topic else topic.name, []
             ).append(usage)
             if (retention_ms := topic.config.effective_retention_ms) != UNLIMITED:
                 samples.add_counter_or_gauge(
                     "streamlog_topic_retention_seconds", retention_ms / 1_000, topic.name
                 )
-    for name, usages in usages_by_label.items():
+    for topic_label, usages in usages_by_label.items():
         samples.add_counter_or_gauge(
-            "streamlog_topic_disk_bytes", sum(usage.size_bytes for usage in usages), name
+            "streamlog_topic_disk_bytes", sum(usage.size_bytes for usage in usages), topic_label
         )
         samples.add_counter_or_gauge(
-            "streamlog_topic_segments", sum(usage.segments for usage in usages), name
+            "streamlog_topic_segments", sum(usage.segments for usage in usages), topic_label
         )
         samples.add_counter_or_gauge(
-            "streamlog_topic_replicas", sum(usage.replicas for usage in usages), name
+            "streamlog_topic_replicas", sum(usage.replicas for usage in usages), topic_label
         )
 
 
@@ -274,28 +274,35 @@ def _sample_log_cleaner(samples: MetricSamples, parts: NodeParts, survey: Replic
     samples.add_counter_or_gauge("streamlog_cleaner_passes_total", cleaner.passes)
     samples.add_counter_or_gauge("streamlog_cleaner_read_bytes_total", cleaner.read_bytes)
     samples.add_counter_or_gauge("streamlog_cleaner_removed_records_total", cleaner.removed_records)
-    for topic_id, replicas in survey.cleaning_by_topic.items():
+    for topic_id, cleaning_statuses in survey.cleaning_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
-        due_ms = [replica.due_ms for replica in replicas if not replica.waits_for_transaction]
+        cleaning_delays_ms = [
+            cleaning_status.due_ms
+            for cleaning_status in cleaning_statuses
+            if not cleaning_status.waits_for_transaction
+        ]
         for name, value in (
-            ("streamlog_cleaner_cleaned_bytes", sum(replica.cleaned_bytes for replica in replicas)),
+            (
+                "streamlog_cleaner_cleaned_bytes",
+                sum(replica.cleaned_bytes for replica in cleaning_statuses),
+            ),
             (
                 "streamlog_cleaner_uncleaned_bytes",
-                sum(replica.uncleaned_bytes for replica in replicas),
+                sum(replica.uncleaned_bytes for replica in cleaning_statuses),
             ),
-            ("streamlog_cleaner_due_seconds", max(due_ms, default=0) / 1_000),
+            ("streamlog_cleaner_due_seconds", max(cleaning_delays_ms, default=0) / 1_000),
             (
                 "streamlog_cleaner_failing_replicas",
-                sum(bool(replica.failure) for replica in replicas),
+                sum(bool(replica.failure) for replica in cleaning_statuses),
             ),
             (
                 "streamlog_cleaner_unreadable_replicas",
-                sum(replica.refuses_readers for replica in replicas),
+                sum(replica.refuses_readers for replica in cleaning_statuses),
             ),
             (
                 "streamlog_cleaner_postponed_seconds",
-                max(replica.postponed_ms for replica in replicas) / 1_000,
+                max(replica.postponed_ms for replica in cleaning_statuses) / 1_000,
             ),
         ):
             samples.add_counter_or_gauge(name, value, topic.name)
@@ -346,11 +353,14 @@ def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: Replica
     samples.add_counter_or_gauge(
         "streamlog_replication_own_lag_records", sum(survey.own_lag.values())
     )
-    for (topic_id, number), lag in most_lagging_partitions(survey.lag_of_led):
+    for (topic_id, partition_number), lag in most_lagging_partitions(survey.lag_of_led):
         topic = parts.cluster.view.topic_by_id(topic_id)
         if topic is not None:
             samples.add_counter_or_gauge(
-                "streamlog_replication_partition_lag_records", lag, topic.name, str(number)
+                "streamlog_replication_partition_lag_records",
+                lag,
+                topic.name,
+                str(partition_number),
             )
     for node_id in sorted(parts.raft.neighbours()):
         lag = survey.lag_by_node.get(node_id, 0)
@@ -358,22 +368,22 @@ def _sample_partitions(samples: MetricSamples, parts: NodeParts, survey: Replica
 
 
 def _sample_replication(samples: MetricSamples, parts: NodeParts) -> None:
-    groups = parts.raft
-    for node_id, (is_connected, queued_bytes) in sorted(groups.peer_queues().items()):
+    multi_raft = parts.raft
+    for node_id, (is_connected, queued_bytes) in sorted(multi_raft.peer_queues().items()):
         samples.add_counter_or_gauge(
             "streamlog_replication_peer_connected", is_connected, str(node_id)
         )
         samples.add_counter_or_gauge(
             "streamlog_replication_queue_bytes", queued_bytes, str(node_id)
         )
-    counters = groups.counters
+    counters = multi_raft.counters
     for name, value in (
         ("streamlog_elections_started_total", counters.elections_started),
         ("streamlog_elections_won_total", counters.elections_won),
         ("streamlog_leaderships_lost_total", counters.leaderships_lost),
         ("streamlog_replication_installs_total", counters.installs_received),
-        ("streamlog_replication_copied_bytes_total", groups.copied_bytes),
-        ("streamlog_replication_dropped_messages_total", groups.dropped_messages),
+        ("streamlog_replication_copied_bytes_total", multi_raft.copied_bytes),
+        ("streamlog_replication_dropped_messages_total", multi_raft.dropped_messages),
     ):
         samples.add_counter_or_gauge(name, value)
 
@@ -381,9 +391,9 @@ def _sample_replication(samples: MetricSamples, parts: NodeParts) -> None:
 def _sample_consumer_groups(
     samples: MetricSamples, parts: NodeParts, config: NodeConfig, monotonic_ms: float
 ) -> None:
-    watch = parts.native.group_watch
-    counters = watch.counters
-    report = watch.latest_report
+    group_monitor = parts.native.group_watch
+    counters = group_monitor.counters
+    report = group_monitor.latest_report
     samples.add_counter_or_gauge("streamlog_groups_commits_total", counters.commits)
     samples.add_counter_or_gauge(
         "streamlog_groups_committed_positions_total", counters.committed_offsets
@@ -402,13 +412,13 @@ def _sample_consumer_groups(
         ("streamlog_groups_survey_age_seconds", (monotonic_ms - report.taken_at_ms) / 1_000),
     ):
         samples.add_counter_or_gauge(name, value)
-    for group in report.groups:
-        samples.add_counter_or_gauge("streamlog_group_members", group.members, group.group)
+    for group_lag in report.groups:
+        samples.add_counter_or_gauge("streamlog_group_members", group_lag.members, group_lag.group)
         samples.add_counter_or_gauge(
-            "streamlog_group_total_lag_records", group.records, group.group
+            "streamlog_group_total_lag_records", group_lag.records, group_lag.group
         )
         samples.add_counter_or_gauge(
-            "streamlog_group_longest_lag_seconds", group.lag_ms / 1_000, group.group
+            "streamlog_group_longest_lag_seconds", group_lag.lag_ms / 1_000, group_lag.group
         )
     for partition_lag in report.partitions:
         topic = parts.cluster.view.topic_by_id(partition_lag.partition.topic_id)
@@ -460,7 +470,7 @@ def _sample_transactions(samples: MetricSamples, parts: NodeParts, survey: Repli
     leading_coordinators = [
         coordinator for coordinator in parts.transactions.coordinators() if coordinator.is_leading
     ]
-    id_counts = [
+    transactional_id_counts = [
         sum(coordinator.state.ids_per_user.values()) for coordinator in leading_coordinators
     ]
     for name, value in (
@@ -471,8 +481,11 @@ def _sample_transactions(samples: MetricSamples, parts: NodeParts, survey: Repli
             "streamlog_transactions_active",
             sum(len(coordinator.active_transactions()) for coordinator in leading_coordinators),
         ),
-        ("streamlog_transactional_ids", sum(id_counts)),
-        ("streamlog_transactional_ids_used_ratio", max(id_counts, default=0) / machine.IDS_MAX),
+        ("streamlog_transactional_ids", sum(transactional_id_counts)),
+        (
+            "streamlog_transactional_ids_used_ratio",
+            max(transactional_id_counts, default=0) / machine.IDS_MAX,
+        ),
     ):
         samples.add_counter_or_gauge(name, value)
     for topic_id, leader_statuses in survey.transactions_by_topic.items():
@@ -502,13 +515,15 @@ def _sample_registry(samples: MetricSamples, parts: NodeParts) -> None:
 
 def _sample_cluster(samples: MetricSamples, parts: NodeParts, node_id: NodeId) -> None:
     view = parts.cluster.view
-    metadata = parts.raft.groups.get(METADATA_GROUP)
+    metadata_group = parts.raft.groups.get(METADATA_GROUP)
     live_node_ids = parts.raft.live_nodes()
     samples.add_counter_or_gauge("streamlog_metadata_applied_offset", view.metadata_offset)
-    if metadata is not None:
-        samples.add_counter_or_gauge("streamlog_metadata_commit_offset", metadata.commit_end)
-        samples.add_counter_or_gauge("streamlog_metadata_term", metadata.term)
-        samples.add_counter_or_gauge("streamlog_metadata_leader", metadata.role is Role.LEADER)
+    if metadata_group is not None:
+        samples.add_counter_or_gauge("streamlog_metadata_commit_offset", metadata_group.commit_end)
+        samples.add_counter_or_gauge("streamlog_metadata_term", metadata_group.term)
+        samples.add_counter_or_gauge(
+            "streamlog_metadata_leader", metadata_group.role is Role.LEADER
+        )
     samples.add_counter_or_gauge("streamlog_cluster_nodes", len(view.nodes()))
     known_node_ids = {node_id: None, **dict.fromkeys(view.other_nodes())}
     samples.add_counter_or_gauge(

@@ -67,7 +67,10 @@ class ReplicaSurvey:
     followed: int = 0
     """The number of replicas whose leader is another live node."""
     without_leader: int = 0
-    """The number of replicas with no known live leader, or whose leadership is not established yet."""
+    """The number of this node's replicas that have no working leader.
+
+    Either no live leader is known, or this node was elected but is not established as leader yet.
+    """
     failed: int = 0
     """The number of replicas that have stopped because of a damaged log or a bug."""
     installing: int = 0
@@ -84,11 +87,14 @@ class ReplicaSurvey:
     missing: int = 0
     """The number of replicas that are assigned to this node but have not been created yet."""
     own_lag: dict[PartitionKey, int] = field(default_factory=dict)
-    """The lag of each replica on this node that is behind."""
+    """The lag in offsets of each follower on this node that is behind its leader's commit offset."""
     lag_by_node: dict[NodeId, int] = field(default_factory=dict)
-    """The total lag of each other node in the partitions that this node leads."""
+    """The lag in offsets of each other node, summed over the partitions that this node leads."""
     lag_of_led: dict[PartitionKey, int] = field(default_factory=dict)
-    """The lag of the slowest follower of each partition led here, if it is behind."""
+    """The lag in offsets of the slowest follower of each partition that this node leads.
+
+    A partition whose followers have all caught up has no entry.
+    """
     use_by_topic: dict[int, DiskUsage] = field(default_factory=dict)
     metadata_use: DiskUsage = field(default_factory=DiskUsage)
     cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
@@ -105,7 +111,7 @@ class ReplicaSurvey:
 
 
 async def survey_replicas(
-    groups: MultiRaft,
+    multi_raft: MultiRaft,
     cluster: Cluster,
     node_id: NodeId,
     cleaning_of: Callable[[RaftGroup], CleaningStatus | None],
@@ -115,40 +121,44 @@ async def survey_replicas(
     """Collect the state, lag and disk usage of every replica on this node."""
     survey = ReplicaSurvey()
     lost_group_ids = {partition.group_id: None for partition in cluster.lost_replicas}
-    live_node_ids = groups.live_nodes()
-    for count, (group_id, group) in enumerate(list(groups.groups.items()), start=1):
-        if count % GROUPS_PER_YIELD == 0:
+    live_node_ids = multi_raft.live_nodes()
+    for visited_count, (group_id, group) in enumerate(list(multi_raft.groups.items()), start=1):
+        if visited_count % GROUPS_PER_YIELD == 0:
             await asyncio.sleep(0)
-            live_node_ids = groups.live_nodes()
+            live_node_ids = multi_raft.live_nodes()
         if group_id == METADATA_GROUP:
             _add_disk_usage(group, survey.metadata_use)
             continue
         _add_disk_usage(group, survey.use_by_topic.setdefault(group.creation.topic_id, DiskUsage()))
         if (cleaning_status := cleaning_of(group)) is not None:
             survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning_status)
-        if (tier := tier_of(group)) is not None:
-            tiers = survey.tiers_by_topic.setdefault(group.creation.topic_id, [])
-            tiers.append(ReplicaTierStatus(tier, is_leader=group.role is Role.LEADER))
+        if (tier_status := tier_of(group)) is not None:
+            tier_statuses = survey.tiers_by_topic.setdefault(group.creation.topic_id, [])
+            tier_statuses.append(
+                ReplicaTierStatus(tier_status, is_leader=group.role is Role.LEADER)
+            )
         if group.role is Role.LEADER and (status := transaction_status(group, wall_ms)):
             survey.transactions_by_topic.setdefault(group.creation.topic_id, []).append(status)
         if group_id not in lost_group_ids:
             _count_replica_state(group, live_node_ids, survey)
-    for count, topic in enumerate(cluster.view.topics(), start=1):
-        if count % GROUPS_PER_YIELD == 0:
+    for visited_count, topic in enumerate(cluster.view.topics(), start=1):
+        if visited_count % GROUPS_PER_YIELD == 0:
             await asyncio.sleep(0)
         for partition in topic.partitions:
-            if partition.group_id in groups.groups or partition.group_id in lost_group_ids:
+            if partition.group_id in multi_raft.groups or partition.group_id in lost_group_ids:
                 continue
             if partition.replica_on(node_id) is not None:
                 survey.missing += 1
     return survey
 
 
-def most_lagging_partitions(lags: dict[PartitionKey, int]) -> list[tuple[PartitionKey, int]]:
+def most_lagging_partitions(
+    lags_by_partition: dict[PartitionKey, int],
+) -> list[tuple[PartitionKey, int]]:
     """Return the LAGGING_PARTITIONS_SHOWN_MAX partitions with the largest lag, largest first."""
     return heapq.nlargest(
         LAGGING_PARTITIONS_SHOWN_MAX,
-        lags.items(),
+        lags_by_partition.items(),
         key=lambda partition_and_lag: (partition_and_lag[1], partition_and_lag[0]),
     )
 
@@ -156,27 +166,27 @@ def most_lagging_partitions(lags: dict[PartitionKey, int]) -> list[tuple[Partiti
 def _count_replica_state(
     group: RaftGroup, live_node_ids: frozenset[NodeId], survey: ReplicaSurvey
 ) -> None:
-    key = (group.creation.topic_id, group.creation.partition)
+    partition_key = (group.creation.topic_id, group.creation.partition)
     if group.failed is not None:
         survey.failed += 1
     elif group.role is Role.LEADER and group.is_established_leader:
         survey.led += 1
-        _measure_follower_lag(group, key, live_node_ids, survey)
+        _measure_follower_lag(group, partition_key, live_node_ids, survey)
     elif group.role is Role.LEADER or group.leader is None or group.leader not in live_node_ids:
         survey.without_leader += 1
     else:
         survey.followed += 1
-        _measure_own_lag(group, key, survey)
+        _measure_own_lag(group, partition_key, survey)
 
 
-def _measure_own_lag(group: RaftGroup, key: PartitionKey, survey: ReplicaSurvey) -> None:
+def _measure_own_lag(group: RaftGroup, partition_key: PartitionKey, survey: ReplicaSurvey) -> None:
     if group.is_installing or group.log.needs_install:
         survey.installing += 1
     lag = follower_lag(group)
     if lag is None:
         survey.unheard += 1
     elif lag:
-        survey.own_lag[key] = lag
+        survey.own_lag[partition_key] = lag
         survey.behind += lag > LAG_OFFSETS_MAX
 
 
@@ -192,16 +202,19 @@ def follower_lag(group: RaftGroup) -> int | None:
 
 
 def _measure_follower_lag(
-    group: RaftGroup, key: PartitionKey, live_node_ids: frozenset[NodeId], survey: ReplicaSurvey
+    group: RaftGroup,
+    partition_key: PartitionKey,
+    live_node_ids: frozenset[NodeId],
+    survey: ReplicaSurvey,
 ) -> None:
-    progress = group.replica_progress()
+    match_positions_by_replica = group.replica_progress()
     commit_end = group.commit_end
     max_lag = 0
     is_under_replicated = False
     for replica in group.membership.replicas():
         if replica.replica_id == group.replica_id:
             continue
-        match_position = progress.get(replica.replica_id, Position(0))
+        match_position = match_positions_by_replica.get(replica.replica_id, Position(0))
         lag = group.creation.offsets_between(match_position, commit_end)
         is_under_replicated = (
             is_under_replicated
@@ -214,12 +227,12 @@ def _measure_follower_lag(
             survey.lag_by_node[replica.node_id] = survey.lag_by_node.get(replica.node_id, 0) + lag
     survey.under_replicated += is_under_replicated
     if max_lag:
-        survey.lag_of_led[key] = max_lag
+        survey.lag_of_led[partition_key] = max_lag
 
 
-def _add_disk_usage(group: RaftGroup, use: DiskUsage) -> None:
-    use.replicas += 1
+def _add_disk_usage(group: RaftGroup, disk_usage: DiskUsage) -> None:
+    disk_usage.replicas += 1
     log = group.log
     if isinstance(log, GroupLog) and not log.needs_install:
-        use.size_bytes += log.size_bytes
-        use.segments += log.segment_count
+        disk_usage.size_bytes += log.size_bytes
+        disk_usage.segments += log.segment_count

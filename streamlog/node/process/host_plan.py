@@ -38,65 +38,70 @@ HOST_BUDGET_SETTINGS: Final = (
 )
 """The settings that apply to the whole host, and of which each node gets an equal share."""
 SHARE_DIVISOR_MAX: Final = 8
-"""A node's share of a host budget is never cut below the setting's default divided by this number."""
+"""Sets the minimum when a host-wide limit, such as a buffer size, is divided among its nodes.
+
+Dividing never takes a node's share below the setting's default divided by this number.
+"""
 EXIT_REMOVED: Final = 4
 """The exit code with which a node notifies its supervisor that the cluster has removed it."""
 _IDENTITY_FILE: Final = "node.identity"
 
 
-def plan_host_nodes(host: NodeConfig, data_directory: Path) -> list[NodeConfig]:
+def plan_host_nodes(host_config: NodeConfig, data_directory: Path) -> list[NodeConfig]:
     """Return the settings of each node to run on this host, given the nodes that already have data here.
 
     Raises OSError, or StreamlogError if the settings are invalid or leave out a node that has data.
     """
     has_data_by_node_id = {
-        int(number): _has_data(path)
+        int(node_id_text): _has_data(path)
         for path in sorted(data_directory.glob("node-*"))
-        if (number := path.name.removeprefix("node-")).isdecimal()
+        if (node_id_text := path.name.removeprefix("node-")).isdecimal()
     }
-    if host.processes == AUTO and not host.process_node_ids:
-        node_ids = default_node_ids(host.node_id, PROCESSES_MAX)
+    if host_config.processes == AUTO and not host_config.process_node_ids:
+        node_ids = default_node_ids(host_config.node_id, PROCESSES_MAX)
         if stored_node_indexes := [
             index for index, node_id in enumerate(node_ids) if node_id in has_data_by_node_id
         ]:
-            host = replace(host, processes=str(max(stored_node_indexes) + 1))
-    nodes = derive_node_configs(host)
-    node_ids = [node.node_id for node in nodes]
+            host_config = replace(host_config, processes=str(max(stored_node_indexes) + 1))
+    node_configs = derive_node_configs(host_config)
+    node_ids = [node_config.node_id for node_config in node_configs]
     for node_id, has_data in has_data_by_node_id.items():
         if has_data and node_id not in node_ids:
-            key = "process.node.ids" if host.process_node_ids else "processes"
+            setting_key = "process.node.ids" if host_config.process_node_ids else "processes"
             raise invalid_value_error(
-                key,
-                NODE_SETTINGS[key].format(host[key]),
+                setting_key,
+                NODE_SETTINGS[setting_key].format(host_config[setting_key]),
                 f"node {node_id} has data on this host and would not run. Keep the previous"
                 f" settings, or, once that node is drained and removed, delete"
                 f" {data_directory / f'node-{node_id}'}",
             )
-    for node in nodes[1:]:
+    for node in node_configs[1:]:
         if node.is_controller and not has_data_by_node_id.get(node.node_id):
             raise invalid_value_error(
                 "controllers",
-                NODE_SETTINGS["controllers"].format(host.controllers),
-                f"of the new nodes of a host, only the first ({host.node_id}) can be a controller",
+                NODE_SETTINGS["controllers"].format(host_config.controllers),
+                f"of the new nodes of a host, only the first ({host_config.node_id}) can be a controller",
             )
-    return nodes
+    return node_configs
 
 
-def derive_node_configs(host: NodeConfig) -> list[NodeConfig]:
+def derive_node_configs(host_config: NodeConfig) -> list[NodeConfig]:
     """Derive the settings of each node process from the settings of the whole host.
 
     Raises StreamlogError(INVALID_CONFIG).
     """
-    node_ids = _node_ids(host)
+    node_ids = _node_ids(host_config)
     if len(node_ids) == 1:
-        return [host]
-    _check_ports(host, len(node_ids))
-    shares: dict[str, Any] = {
-        field_name_of(key): _per_node_share_of_setting(host, key, len(node_ids))
+        return [host_config]
+    _check_ports(host_config, len(node_ids))
+    per_node_limits: dict[str, Any] = {
+        field_name_of(key): _per_node_share_of_setting(host_config, key, len(node_ids))
         for key in HOST_BUDGET_SETTINGS
     }
-    name = host.host_name or f"host-{host.node_id}"
-    first_node_config = replace(host, host_name=name, processes="1", process_node_ids=(), **shares)
+    host_name = host_config.host_name or f"host-{host_config.node_id}"
+    first_node_config = replace(
+        host_config, host_name=host_name, processes="1", process_node_ids=(), **per_node_limits
+    )
     return [
         first_node_config,
         *(
@@ -139,9 +144,9 @@ def usable_cores(root: Path = Path("/")) -> int:
     return core_count
 
 
-def _node_ids(host: NodeConfig) -> list[int]:
-    if additional_node_ids := host.process_node_ids:
-        if host.node_id in additional_node_ids or host.processes not in {
+def _node_ids(host_config: NodeConfig) -> list[int]:
+    if additional_node_ids := host_config.process_node_ids:
+        if host_config.node_id in additional_node_ids or host_config.processes not in {
             AUTO,
             str(len(additional_node_ids) + 1),
         }:
@@ -149,42 +154,47 @@ def _node_ids(host: NodeConfig) -> list[int]:
                 "process.node.ids",
                 ",".join(map(str, additional_node_ids)),
                 f"one id other than node.id for each process after the first (processes ="
-                f" {host.processes})",
+                f" {host_config.processes})",
             )
-        return [host.node_id, *additional_node_ids]
-    if host.processes == AUTO:
+        return [host_config.node_id, *additional_node_ids]
+    if host_config.processes == AUTO:
         process_count = min(max(1, usable_cores() // CORES_PER_PROCESS), PROCESSES_MAX)
     else:
-        process_count = int(host.processes)
-    if process_count > 1 and host.node_id >= NODE_ID_STEP:
+        process_count = int(host_config.processes)
+    if process_count > 1 and host_config.node_id >= NODE_ID_STEP:
         allowed_description = (
             f"1 to {NODE_ID_STEP - 1} with several processes, unless process.node.ids is set"
         )
-        raise invalid_value_error("node.id", host.node_id, allowed_description)
-    return default_node_ids(host.node_id, process_count)
+        raise invalid_value_error("node.id", host_config.node_id, allowed_description)
+    return default_node_ids(host_config.node_id, process_count)
 
 
-def _per_node_share_of_setting(host: NodeConfig, key: str, node_count: int) -> int:
-    minimum_share = min(host[key], NODE_SETTINGS[key].default // SHARE_DIVISOR_MAX)
-    return int(max(host[key] // node_count, minimum_share))
+def _per_node_share_of_setting(host_config: NodeConfig, setting_key: str, node_count: int) -> int:
+    minimum_share = min(
+        host_config[setting_key], NODE_SETTINGS[setting_key].default // SHARE_DIVISOR_MAX
+    )
+    return int(max(host_config[setting_key] // node_count, minimum_share))
 
 
-def _check_ports(host: NodeConfig, process_count: int) -> None:
+def _check_ports(host_config: NodeConfig, process_count: int) -> None:
     """Refuse a `process.port.step` that gives two nodes the same port, or a port above the maximum."""
-    bind_addresses = [listener.bind for listener in host.client_listeners]
-    bind_addresses += [host.operations_bind or ":0", f":{host.peer_port}"]
-    step = host.process_port_step
-    for addresses in (bind_addresses, [listener.advertised for listener in host.client_listeners]):
+    bind_addresses = [listener.bind for listener in host_config.client_listeners]
+    bind_addresses += [host_config.operations_bind or ":0", f":{host_config.peer_port}"]
+    port_step = host_config.process_port_step
+    for addresses in (
+        bind_addresses,
+        [listener.advertised for listener in host_config.client_listeners],
+    ):
         taken_ports: set[int] = set()
         for first_port in sorted(set(map(port_of, addresses)) - {0}):
-            for port in range(first_port, first_port + process_count * step, step):
+            for port in range(first_port, first_port + process_count * port_step, port_step):
                 if port in taken_ports or port > PORT_MAX:
                     problem = (
                         "twice" if port in taken_ports else f"although ports end at {PORT_MAX}"
                     )
                     raise invalid_value_error(
                         "process.port.step",
-                        step,
+                        port_step,
                         f"{process_count} processes would use port {port} {problem}. Choose another step or"
                         " other ports",
                     )
@@ -200,13 +210,13 @@ def _additional_node_config(first_node_config: NodeConfig, index: int, node_id: 
             return address
         return f"{address.rpartition(':')[0]}:{port_of(address) + port_shift}"
 
-    def peer_file(text: str) -> str:
-        folder = Path(text).parent
+    def peer_tls_path_for_node(first_node_path: str) -> str:
+        folder = Path(first_node_path).parent
         if (
             folder.name == f"node-{first_node_config.node_id}"
         ):  # This is the layout of `certs init`.
             folder = folder.parent
-        return text and str(folder / f"node-{node_id}" / Path(text).name)
+        return first_node_path and str(folder / f"node-{node_id}" / Path(first_node_path).name)
 
     audit_path = Path(first_node_config.audit_file)
     return replace(
@@ -221,8 +231,8 @@ def _additional_node_config(first_node_config: NodeConfig, index: int, node_id: 
             replace(listener, bind=shifted(listener.bind), advertised=shifted(listener.advertised))
             for listener in first_node_config.listeners
         ),
-        peer_cert_file=peer_file(first_node_config.peer_cert_file),
-        peer_key_file=peer_file(first_node_config.peer_key_file),
+        peer_cert_file=peer_tls_path_for_node(first_node_config.peer_cert_file),
+        peer_key_file=peer_tls_path_for_node(first_node_config.peer_key_file),
         audit_file=first_node_config.audit_file
         and str(audit_path.parent / f"{audit_path.stem}-{node_id}{audit_path.suffix}"),
     )

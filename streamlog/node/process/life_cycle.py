@@ -50,8 +50,9 @@ if TYPE_CHECKING:
 
 READY_POLL_INTERVAL_S: Final = 0.5
 CONNECTION_COUNT_PAUSES_S: Final = (1.0, 10.0)
-"""The shortest and the longest pause between two counts of the connections. Within these bounds,
-the pause adapts so that counting takes about 1% of the time.
+"""The shortest and the longest pause between two counts of the node's open connections.
+
+Within these bounds, the pause adapts so that counting takes about 1% of the time.
 """
 
 _LOG = logging.getLogger(__name__)
@@ -69,20 +70,20 @@ class NodeFatalError(Exception):
 async def serve_node(
     config: NodeConfig,
     data_directory: Path,
-    stop: asyncio.Event,
-    reread: Callable[[], NodeConfig] | None = None,
+    stop_event: asyncio.Event,
+    reread_config: Callable[[], NodeConfig] | None = None,
     connections_max: int = CONNECTIONS_MAX,
     on_failure: Callable[[], None] = lambda: None,
 ) -> None:
-    """Run a node until `stop` is set. Raises NodeFatalError.
+    """Run a node until `stop_event` is set. Raises NodeFatalError.
 
-    On SIGHUP, the node applies the settings that `reread` returns. `on_failure` is called when the
+    On SIGHUP, the node applies the settings that `reread_config` returns. `on_failure` is called when the
     node has failed permanently, before it is stopped.
     """
     while True:
         try:
             await _build_and_run_node(
-                config, data_directory, stop, reread, connections_max, on_failure
+                config, data_directory, stop_event, reread_config, connections_max, on_failure
             )
         except DirectoryOutdated:
             continue  # The next start knows that the data is outdated, and has its replicas replaced.
@@ -92,8 +93,8 @@ async def serve_node(
 async def _build_and_run_node(
     config: NodeConfig,
     data_directory: Path,
-    stop: asyncio.Event,
-    reread: Callable[[], NodeConfig] | None,
+    stop_event: asyncio.Event,
+    reread_config: Callable[[], NodeConfig] | None,
     connections_max: int,
     on_failure: Callable[[], None],
 ) -> None:
@@ -109,13 +110,13 @@ async def _build_and_run_node(
         certificates = network.certificates
         # The randomness must be secure, because nonces and keys are drawn from it too.
         ports = Ports(RealClock(), disk, network, random.SystemRandom(), ThreadWorker())
-        async with open_access_ports(config) as access:
-            node = build_node(config, ports, access, object_store)
+        async with open_access_ports(config) as access_ports:
+            node = build_node(config, ports, access_ports, object_store)
             set_replica_counter(lambda: len(node.groups))
             node.problems.get_security = certificates.describe
             network.trust.is_node_removed = partial(_is_removed, node)
-            if reread is not None:
-                on_reload_signal(partial(_reload_settings, node, certificates, reread))
+            if reread_config is not None:
+                on_reload_signal(partial(_reload_settings, node, certificates, reread_config))
 
             def on_defect(defect: BackgroundDefect) -> None:
                 node.fail(defect)
@@ -123,14 +124,18 @@ async def _build_and_run_node(
 
             with defects_reported_to(on_defect):
                 async with _serving_metrics_and_health(node, config, ports.clock, certificates):
-                    watch = ConnectionMonitor(connections_max, node.counters, node.problems)
+                    connection_monitor = ConnectionMonitor(
+                        connections_max, node.counters, node.problems
+                    )
                     await _run_until_stopped(
                         node,
-                        stop,
+                        stop_event,
                         _wait_for_fatal_error(node, disk),
                         on_failure,
                         readiness=_notify_when_ready(node),
-                        connections=_count_connections_forever(node, watch, disk, network),
+                        connections=_count_connections_forever(
+                            node, connection_monitor, disk, network
+                        ),
                         certificates=certificates.reload_forever(
                             network.trust.close_untrusted_connections
                         ),
@@ -149,7 +154,10 @@ async def _build_and_run_node(
 
 
 def _check_audit_file(path: str, data_directory: Path) -> None:
-    """Refuse an `audit.file` inside the data directory, where it would make a new directory non-empty."""
+    """Raise StreamlogError if the audit log's path (`audit.file`) is inside the data directory.
+
+    The file would make a new data directory non-empty.
+    """
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
         problem = f"is inside the data directory {data_directory}; choose a path outside it"
         raise unusable_file_error("audit.file", path, problem)
@@ -162,21 +170,21 @@ def _open_object_store(location: str, data_directory: Path) -> ObjectStore | Non
     """
     if not location:
         return None
-    key = "remote.storage.location"
+    setting_key = "remote.storage.location"
     try:
         store = open_store(location, os.environ)
     except ValueError as error:
-        raise StreamlogError(Reason.INVALID_CONFIG, f"{key}: {error}") from None
+        raise StreamlogError(Reason.INVALID_CONFIG, f"{setting_key}: {error}") from None
     if not location.startswith(("s3://", "/", "file:///")):
         raise unusable_file_error(
-            key, location, "is a relative path; give an absolute one, or s3://BUCKET/PREFIX"
+            setting_key, location, "is a relative path; give an absolute one, or s3://BUCKET/PREFIX"
         )
     folder = Path(store.location)
     if folder.is_absolute() and folder.is_relative_to(data_directory.absolute()):
         problem = (
             f"is inside the data directory {data_directory}; choose a folder that all nodes share"
         )
-        raise unusable_file_error(key, location, problem)
+        raise unusable_file_error(setting_key, location, problem)
     return store
 
 
@@ -195,12 +203,12 @@ def _warn_if_unsecured(config: NodeConfig) -> None:
 
 
 def _reload_settings(
-    node: StreamlogNode, certificates: NodeCertificates, reread: Callable[[], NodeConfig]
+    node: StreamlogNode, certificates: NodeCertificates, reread_config: Callable[[], NodeConfig]
 ) -> None:
     """Reload the certificates and apply changed settings. If any setting is invalid, apply none."""
     certificates.reload_soon()
     try:
-        change = node.settings.apply(reread())
+        change = node.settings.apply(reread_config())
     except (StreamlogError, CommandFailed) as error:
         _LOG.error("settings_refused", extra={"reason": str(error)})
         return
@@ -252,42 +260,44 @@ def _process_metric_collectors() -> list[Collector]:
 
 
 async def _count_connections_forever(
-    node: StreamlogNode, watch: ConnectionMonitor, disk: RealDisk, network: NodeNetwork
+    node: StreamlogNode, connection_monitor: ConnectionMonitor, disk: RealDisk, network: NodeNetwork
 ) -> None:
     """Count the node's open connections periodically, and pass the count to the `ConnectionMonitor`."""
     loop = asyncio.get_running_loop()
     while True:
         began_s = loop.time()
-        connections = node.counters.connections
+        connection_count = node.counters.connections
         if ports := [port_of(address) for address in node.addresses.values()]:
             with suppress(OSError):  # The count needs a descriptor, and none may be left.
-                connections = await asyncio.to_thread(count_open_connections, ports)
-        watch.update(
-            connections,
+                connection_count = await asyncio.to_thread(count_open_connections, ports)
+        connection_monitor.update(
+            connection_count,
             disk.descriptor_wait_count,
             network.unreachable_port,
             network.pool.busiest_listener_usage(),
         )
-        least_s, longest_s = CONNECTION_COUNT_PAUSES_S
-        await asyncio.sleep(min(longest_s, max(least_s, 100 * (loop.time() - began_s))))
+        shortest_pause_s, longest_pause_s = CONNECTION_COUNT_PAUSES_S
+        await asyncio.sleep(
+            min(longest_pause_s, max(shortest_pause_s, 100 * (loop.time() - began_s)))
+        )
 
 
 async def _run_until_stopped(
     node: StreamlogNode,
-    stop: asyncio.Event,
+    stop_event: asyncio.Event,
     fatal_error_wait: Coroutine[Any, Any, Exception],
     on_failure: Callable[[], None],
     **watch_coroutines: Coroutine[Any, Any, None],
 ) -> None:
-    """Start the node, run it until `stop` is set or it fails, and then stop it.
+    """Start the node, run it until `stop_event` is set or it fails, and then stop it.
 
-    `fatal_error_wait` waits for a fatal error and returns it, and this function then raises it. The `watch_coroutines`
-    coroutines run in the background for as long as the node does.
+    If the coroutine `fatal_error_wait` returns an error, this function raises that error after stopping
+    the node. The `watch_coroutines` run in the background for as long as the node does.
     """
     start_task = asyncio.ensure_future(node.start())
-    stop_waiter = asyncio.ensure_future(stop.wait())
+    stop_waiter = asyncio.ensure_future(stop_event.wait())
     failure_waiter = asyncio.ensure_future(fatal_error_wait)
-    watchers = [
+    background_tasks = [
         start_background(work, f"watch of {name}") for name, work in watch_coroutines.items()
     ]
     try:
@@ -305,9 +315,9 @@ async def _run_until_stopped(
             start_error = (
                 start_task.done() and not start_task.cancelled() and start_task.exception()
             )
-            if not (stop.is_set() or isinstance(start_error, DirectoryOutdated)):
+            if not (stop_event.is_set() or isinstance(start_error, DirectoryOutdated)):
                 on_failure()
-        waiters = (start_task, stop_waiter, failure_waiter, *watchers)
+        waiters = (start_task, stop_waiter, failure_waiter, *background_tasks)
         for waiter in waiters:
             waiter.cancel()
         await asyncio.wait(waiters)

@@ -117,8 +117,10 @@ def redacted(value: Any) -> Any:
             return _redacted_text(value)
         case Mapping():
             return {
-                redacted(name): REDACTED if _SECRET_NAME.search(str(name)) else redacted(part)
-                for name, part in value.items()
+                redacted(name): REDACTED
+                if _SECRET_NAME.search(str(name))
+                else redacted(field_value)
+                for name, field_value in value.items()
             }
         case list():
             return list(map(redacted, value))
@@ -152,27 +154,27 @@ class ProcessLogging:
         self._grpc_log_capture = ExitStack()
         if of_grpc:
             self._grpc_log_capture.enter_context(logging_handshake_failures())
-        output = logging.StreamHandler(sys.stderr)
-        output.setFormatter(
+        stderr_handler = logging.StreamHandler(sys.stderr)
+        stderr_handler.setFormatter(
             LogEventFormatter(node_id, as_json=format_ == "json", colored=sys.stderr.isatty())
         )
         event_queue: queue.Queue[Any] = queue.Queue(EVENTS_WAITING_MAX)
         self._handler = _DroppingHandler(event_queue)
-        self._listener = _BoundedQueueListener(event_queue, output)
-        root = logging.getLogger()
-        root.addHandler(self._handler)
-        root.setLevel(level.upper())
+        self._listener = _BoundedQueueListener(event_queue, stderr_handler)
+        root_logger = logging.getLogger()
+        root_logger.addHandler(self._handler)
+        root_logger.setLevel(level.upper())
         self._listener.start()
 
     def close(self) -> None:
         """Write the queued log events, and stop the logging thread."""
         self._grpc_log_capture.close()
-        root = logging.getLogger()
+        root_logger = logging.getLogger()
         if self._handler.dropped:
             logging.getLogger(__name__).warning(
                 "log_events_dropped", extra={"dropped": self._handler.dropped}
             )
-        root.removeHandler(self._handler)
+        root_logger.removeHandler(self._handler)
         # If the output is blocked, the process ends without writing the queued events.
         with suppress(queue.Full):
             self._listener.stop()

@@ -33,21 +33,23 @@ def paths_in_use(config: NodeConfig) -> dict[str, str]:
     }
 
 
-def check_files(paths: Mapping[str, str]) -> tuple[list[StreamlogError], list[str]]:
+def check_files(paths_by_setting: Mapping[str, str]) -> tuple[list[StreamlogError], list[str]]:
     """Check the files that a node's settings name.
 
     Return an error for each unusable file, and a note for each that is usable but suspicious.
     """
     errors = []
     notes = []
-    directory = paths.get("certs.dir")
-    if directory and not os.path.isdir(directory):  # noqa: PTH112 - `Path` raises without access
+    certs_directory = paths_by_setting.get("certs.dir")
+    if certs_directory and not os.path.isdir(certs_directory):  # noqa: PTH112 - `Path` raises without access
         errors.append(
-            unusable_file_error("certs.dir", directory, "is not a directory that can be read")
+            unusable_file_error("certs.dir", certs_directory, "is not a directory that can be read")
         )
-        implied_paths = {Path(directory, name) for name in CERTS_DIR_FILES.values()}
-        paths = {key: path for key, path in paths.items() if Path(path) not in implied_paths}
-    for key, path in paths.items():
+        implied_paths = {Path(certs_directory, name) for name in CERTS_DIR_FILES.values()}
+        paths_by_setting = {
+            key: path for key, path in paths_by_setting.items() if Path(path) not in implied_paths
+        }
+    for key, path in paths_by_setting.items():
         try:
             if key == "audit.file":
                 _check_writable(key, path)

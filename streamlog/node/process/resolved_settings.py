@@ -95,7 +95,7 @@ class ResolvedSetting:
 
 @dataclass(frozen=True, slots=True)
 class ResolvedSettings:
-    """All settings of a node, both as a parsed `config` and as a list with each value's origin.
+    """All settings of a node, both as a parsed `config` and as text with each value's origin.
 
     Invariant: `settings` has every key of NODE_SETTINGS, in that order, with the value that
     `config` holds.
@@ -117,17 +117,17 @@ def resolve_settings(
 
     Raises CommandFailed, which names the invalid value, the allowed values and the value's origin.
     """
-    texts, origins = _gather_setting_texts(flags, environment, file)
+    texts_by_setting, origins_by_setting = _gather_setting_texts(flags, environment, file)
     try:
-        config = NodeConfig.from_text(texts)
+        config = NodeConfig.from_text(texts_by_setting)
     except StreamlogError as error:
-        raise CommandFailed(_message_with_origin(error, origins), EXIT_USAGE) from error
+        raise CommandFailed(_message_with_origin(error, origins_by_setting), EXIT_USAGE) from error
     settings: dict[str, ResolvedSetting] = {}
     for key, setting in NODE_SETTINGS.items():
         # An omitted setting may be derived from others. For example, `advertised` defaults to `bind`.
         value = setting.format(getattr(config, field_name_of(key)))
         settings[key] = ResolvedSetting(
-            key, value, setting.format(setting.default), origins.get(key, DEFAULT_ORIGIN)
+            key, value, setting.format(setting.default), origins_by_setting.get(key, DEFAULT_ORIGIN)
         )
     return ResolvedSettings(config, settings)
 
@@ -149,71 +149,81 @@ def check_settings(
     Raises CommandFailed when the file of settings can not be read at all.
     """
     file_settings = read_settings_file(file)
-    texts, origins = _gather_setting_texts(flags, environment, file, file_settings)
-    file_problems, notes = _file_problems_and_notes(texts, origins)
-    problems = [*_setting_problems(texts, origins), *file_problems]
+    texts_by_setting, origins_by_setting = _gather_setting_texts(
+        flags, environment, file, file_settings
+    )
+    file_problems, notes = _file_problems_and_notes(texts_by_setting, origins_by_setting)
+    problems = [*_setting_problems(texts_by_setting, origins_by_setting), *file_problems]
     return SettingsCheckResult(
         problems, [*notes, *unknown_variable_notes(environment)], len(file_settings)
     )
 
 
-def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, SettingOrigin]) -> list[str]:
+def _setting_problems(
+    texts_by_setting: Mapping[str, str], origins_by_setting: Mapping[str, SettingOrigin]
+) -> list[str]:
     problems: list[str] = []
-    for key, text in texts.items():
+    for key, text in texts_by_setting.items():
         try:
             parse_settings({key: text}, NODE_SETTINGS, "a node")
         except StreamlogError as error:
-            problems.append(_message_with_origin(error, origins))
+            problems.append(_message_with_origin(error, origins_by_setting))
     if not problems:
         try:
-            config = NodeConfig.from_text(texts)
-            nodes = derive_node_configs(config)
+            config = NodeConfig.from_text(texts_by_setting)
+            node_configs = derive_node_configs(config)
         except StreamlogError as error:
-            problems.append(_message_with_origin(error, origins))
+            problems.append(_message_with_origin(error, origins_by_setting))
         else:
             from streamlog.adapters.tls.certificates import (
                 certificate_problems,  # Only this command needs `ssl`.
             )
 
-            problems += certificate_problems(config) + file_problems_of_additional_nodes(nodes)
+            problems += certificate_problems(config) + file_problems_of_additional_nodes(
+                node_configs
+            )
     return problems
 
 
-def file_problems_of_additional_nodes(nodes: Sequence[NodeConfig]) -> list[str]:
+def file_problems_of_additional_nodes(node_configs: Sequence[NodeConfig]) -> list[str]:
     """Return the problems with the certificates and other files of every node except the host's first."""
     from streamlog.adapters.tls.certificates import certificate_problems
 
     problems = []
-    for node in nodes[1:]:
+    for node_config in node_configs[1:]:
         node_specific_paths = {
-            key: path for key, path in paths_in_use(node).items() if path != nodes[0][key]
+            key: path
+            for key, path in paths_in_use(node_config).items()
+            if path != node_configs[0][key]
         }
         errors, _ = check_files(node_specific_paths)
-        for problem in (*(error.message for error in errors), *certificate_problems(node)):
+        for problem in (*(error.message for error in errors), *certificate_problems(node_config)):
             advice = (
                 "; each process needs its own peer certificate (streamlog certs init --processes)"
             )
             problems.append(
-                f"node {node.node_id}: {problem}{advice if problem.startswith('peer.') else ''}"
+                f"node {node_config.node_id}: {problem}{advice if problem.startswith('peer.') else ''}"
             )
     return problems
 
 
 def _file_problems_and_notes(
-    texts: Mapping[str, str], origins: dict[str, SettingOrigin]
+    texts_by_setting: Mapping[str, str], origins_by_setting: dict[str, SettingOrigin]
 ) -> tuple[list[str], list[str]]:
     try:
-        paths = paths_in_use(NodeConfig.from_text(texts))
+        paths = paths_in_use(NodeConfig.from_text(texts_by_setting))
     except StreamlogError:
         paths = {}
         for key in PATH_KEYS:
             with suppress(StreamlogError):  # It is reported as a setting, and it may be a secret.
-                if texts.get(key):
-                    paths[key] = NODE_SETTINGS[key].parse(texts[key])
+                if texts_by_setting.get(key):
+                    paths[key] = NODE_SETTINGS[key].parse(texts_by_setting[key])
     errors, notes = check_files(paths)
-    if "certs.dir" in origins:
-        origins = dict.fromkeys(paths, origins["certs.dir"]) | origins
-    return [_message_with_origin(error, origins) for error in errors], notes
+    if "certs.dir" in origins_by_setting:
+        origins_by_setting = (
+            dict.fromkeys(paths, origins_by_setting["certs.dir"]) | origins_by_setting
+        )
+    return [_message_with_origin(error, origins_by_setting) for error in errors], notes
 
 
 def unknown_variable_notes(environment: Mapping[str, str]) -> list[str]:
@@ -257,37 +267,42 @@ def _gather_setting_texts(
     `file_settings` holds the settings in `file` if the caller has read them already. That matters because the
     file may be a pipe, which can be read only once. Raises CommandFailed.
     """
-    texts: dict[str, str] = {}
-    origins: dict[str, SettingOrigin] = {}
+    texts_by_setting: dict[str, str] = {}
+    origins_by_setting: dict[str, SettingOrigin] = {}
     if file is not None:
         for key_in_file, text in (
             read_settings_file(file) if file_settings is None else file_settings
         ).items():
             key = resolve_renamed_key(key_in_file)
-            texts[key], origins[key] = text, SettingOrigin("file", str(file))
+            texts_by_setting[key], origins_by_setting[key] = text, SettingOrigin("file", str(file))
     for key in NODE_SETTINGS:
         for variable in (FORMER_VARIABLES.get(key, ""), setting_environment_variable(key)):
             # A file of variables that was saved on Windows leaves a carriage return on each value.
             if text := environment.get(variable, "").rstrip("\r\n"):
-                texts[key] = text
-                origins[key] = SettingOrigin("environment", variable)
+                texts_by_setting[key] = text
+                origins_by_setting[key] = SettingOrigin("environment", variable)
     for key, text in flags.items():
-        texts[key], origins[key] = text, SettingOrigin("flag", setting_flag(key))
-    return texts, origins
+        texts_by_setting[key], origins_by_setting[key] = (
+            text,
+            SettingOrigin("flag", setting_flag(key)),
+        )
+    return texts_by_setting, origins_by_setting
 
 
-def _message_with_origin(error: StreamlogError, origins: Mapping[str, SettingOrigin]) -> str:
+def _message_with_origin(
+    error: StreamlogError, origins_by_setting: Mapping[str, SettingOrigin]
+) -> str:
     """Return the message for an invalid setting, and add where its value came from.
 
     If the setting was not given, add its option and its environment variable instead.
     """
-    key = error.metadata.get("key", "")
-    if key == "data.dir":
-        return f"{key!r} is not a setting; give the option --data-dir or the variable STREAMLOG_DATA_DIR"
-    if key in origins:
-        return f"{error.message} (from {origins[key]})"
-    if key in NODE_SETTINGS:
-        return f"{error.message} (option {setting_flag(key)}, variable {setting_environment_variable(key)})"
+    setting_key = error.metadata.get("key", "")
+    if setting_key == "data.dir":
+        return f"{setting_key!r} is not a setting; give the option --data-dir or the variable STREAMLOG_DATA_DIR"
+    if setting_key in origins_by_setting:
+        return f"{error.message} (from {origins_by_setting[setting_key]})"
+    if setting_key in NODE_SETTINGS:
+        return f"{error.message} (option {setting_flag(setting_key)}, variable {setting_environment_variable(setting_key)})"
     return error.message
 
 
@@ -302,7 +317,7 @@ def read_settings_file(path: Path) -> dict[str, str]:
 
 
 def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
-    texts: dict[str, str] = {}
+    texts_by_setting: dict[str, str] = {}
     for key, value in _flatten_tables(tables):
         if isinstance(value, list) and all(isinstance(element, str) for element in value):
             text = ",".join(value)
@@ -310,26 +325,29 @@ def _settings_as_text(path: Path, tables: Mapping[str, Any]) -> dict[str, str]:
             text = format_setting_value(value)
         else:
             if isinstance(value, float):
-                _check_fraction(path, key, value)
+                _check_float_setting(path, key, value)
             raise CommandFailed(
                 f"{path}: {key} = {value!r} is not text, a whole number, true or false, or a list"
                 " of texts",
                 EXIT_USAGE,
             )
-        if texts.setdefault(key, text) != text:
+        if texts_by_setting.setdefault(key, text) != text:
             raise CommandFailed(f"{path}: {key} is there twice, with different values", EXIT_USAGE)
-    return texts
+    return texts_by_setting
 
 
-def _check_fraction(path: Path, key: str, value: float) -> None:
-    """Raise CommandFailed, which names the allowed values, if the key's setting refuses this number."""
+def _check_float_setting(path: Path, key: str, value: float) -> None:
+    """Raise CommandFailed if the setting `key` does not accept this float from the TOML file.
+
+    The error names the allowed values. An unknown key is ignored.
+    """
     if (setting := NODE_SETTINGS.get(resolve_renamed_key(key))) is None:
         return
     try:
         setting.parse(str(value))
     except StreamlogError as error:
-        origins = {setting.key: SettingOrigin("file", str(path))}
-        raise CommandFailed(_message_with_origin(error, origins), EXIT_USAGE) from error
+        origins_by_setting = {setting.key: SettingOrigin("file", str(path))}
+        raise CommandFailed(_message_with_origin(error, origins_by_setting), EXIT_USAGE) from error
 
 
 def _flatten_tables(table: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:

@@ -2,8 +2,10 @@
 
 ENVIRONMENT_PREFIX = "STREAMLOG_"
 FORMER_VARIABLES = {"new.cluster": "STREAMLOG_SERVER_BOOTSTRAP"}
-"""The old variables of renamed settings. STREAMLOG_BOOTSTRAP is not among them, because it holds
-the address for clients, which a node in the same shell must not read as a setting.
+"""The former environment variable of each renamed setting, by the setting's current name.
+
+STREAMLOG_BOOTSTRAP is not among them. It holds the address for clients, which a node in the same
+shell must not read as a setting.
 """
 
 

@@ -35,7 +35,7 @@ RESTART_PAUSE_S: Final = (1.0, 60.0)
 The pause doubles with each restart, and is reset if the node has run for the longest pause.
 """
 STOP_MARGIN_S: Final = 45.0
-"""How long a node may take to stop after its handover, before it is killed."""
+"""How long a stopping node may take, beyond its time to transfer leaderships, until it is killed."""
 _SENDER_CREDENTIALS: Final = struct.Struct("iII")
 """The process, user and group ids of a datagram's sender; see unix(7)."""
 _NOTIFICATION_BYTES_MAX: Final = 256
@@ -55,7 +55,7 @@ class SupervisedNode:
     command: Sequence[str]
     directory: Path
     is_new: bool
-    """Whether this is an additional node that has never run."""
+    """Whether this node has never run before. It is false for the host's first node."""
     process: asyncio.subprocess.Process | None = None
     is_ready: bool = False
     has_failed: bool = False
@@ -87,15 +87,17 @@ class NodeSupervisor:
     async def run(self) -> None:
         """Run the nodes, and return when all have stopped. Raises CommandFailed."""
         loop = asyncio.get_running_loop()
-        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as inbox:
-            inbox.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
-            inbox.bind("")  # The kernel chooses an abstract address, which needs no file.
-            address = "@" + inbox.getsockname()[1:].decode()
-            loop.add_reader(inbox.fileno(), self._receive_notification, inbox)
+        with socket.socket(
+            socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK
+        ) as notify_socket:
+            notify_socket.setsockopt(socket.SOL_SOCKET, socket.SO_PASSCRED, 1)
+            notify_socket.bind("")  # The kernel chooses an abstract address, which needs no file.
+            notify_address = "@" + notify_socket.getsockname()[1:].decode()
+            loop.add_reader(notify_socket.fileno(), self._receive_notification, notify_socket)
             try:
                 async with asyncio.TaskGroup() as tasks:
                     restart_tasks = [
-                        tasks.create_task(self._keep_running(child, address))
+                        tasks.create_task(self._keep_running(child, notify_address))
                         for child in self._children
                     ]
                     await self._stop.wait()
@@ -103,7 +105,7 @@ class NodeSupervisor:
                         restart_task.cancel()
             finally:
                 await self._stop_all()
-                loop.remove_reader(inbox.fileno())
+                loop.remove_reader(notify_socket.fileno())
         if self._failure_message:
             raise CommandFailed(self._failure_message)
 
@@ -112,11 +114,11 @@ class NodeSupervisor:
         if child.is_new:
             await self._first_node_ready.wait()
         loop = asyncio.get_running_loop()
-        shortest_s, longest_s = RESTART_PAUSE_S
+        shortest_pause_s, longest_pause_s = RESTART_PAUSE_S
         pause_s = 0.0
         while not self._stop.is_set():
             started_s = loop.time()
-            reason = await self._run_child_until_exit(child, notify_address)
+            exit_reason = await self._run_child_until_exit(child, notify_address)
             child.is_ready = False
             child.has_failed = True
             if is_removed := child.process is not None and child.process.returncode == EXIT_REMOVED:
@@ -136,11 +138,15 @@ class NodeSupervisor:
             if is_removed:
                 self._report_readiness()
                 return
-            was_stable = loop.time() - started_s >= longest_s
-            pause_s = shortest_s if was_stable else min(max(2 * pause_s, shortest_s), longest_s)
+            was_stable = loop.time() - started_s >= longest_pause_s
+            pause_s = (
+                shortest_pause_s
+                if was_stable
+                else min(max(2 * pause_s, shortest_pause_s), longest_pause_s)
+            )
             _LOG.error(
                 "process_exited",
-                extra={"child": child.node_id, "reason": reason, "restart_seconds": pause_s},
+                extra={"child": child.node_id, "reason": exit_reason, "restart_seconds": pause_s},
             )
             self._report_readiness()
             await asyncio.sleep(pause_s)
@@ -159,18 +165,18 @@ class NodeSupervisor:
         except OSError as error:
             return str(error)
         _LOG.info("process_started", extra={"child": child.node_id, "pid": child.process.pid})
-        code = await child.process.wait()
-        return f"signal {-code}" if code < 0 else f"exit code {code}"
+        exit_code = await child.process.wait()
+        return f"signal {-exit_code}" if exit_code < 0 else f"exit code {exit_code}"
 
-    def _receive_notification(self, inbox: socket.socket) -> None:
+    def _receive_notification(self, notify_socket: socket.socket) -> None:
         """Read a readiness notification (sd_notify), and ignore it unless a child process sent it."""
-        state, ancillary_data, _, _ = inbox.recvmsg(
+        notification, ancillary_data, _, _ = notify_socket.recvmsg(
             _NOTIFICATION_BYTES_MAX, socket.CMSG_SPACE(_SENDER_CREDENTIALS.size)
         )
         sender_pid, _, _ = _SENDER_CREDENTIALS.unpack(ancillary_data[0][2])
         for child in self._children:
             if child.process and child.process.pid == sender_pid and not self._stop.is_set():
-                child.is_ready = state == b"READY=1"
+                child.is_ready = notification == b"READY=1"
                 self._was_any_node_ready |= child.is_ready
                 self._report_readiness()
 

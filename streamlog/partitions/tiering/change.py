@@ -1,9 +1,10 @@
-"""Makes one change of a partition's tier, at its leader.
+"""Uploads, rewrites or drops a partition's objects in the object store, at its leader.
 
-Safety depends on this order:
+Each such change commits a new catalog, which lists the objects. Safety depends on this order:
+
 1. The new objects and the new catalog are written under names that were never used, and read back.
-2. An order that names the catalog is committed. It is issued only in the term in which the change
-   began, and only if the tier is still the one that the change began with.
+2. A cleaning order that names the catalog is committed. It is issued only in the term in which the
+   change began, and only if the tier is still the one that the change began with.
 3. The old catalog and the objects that it alone listed are deleted.
 
 A change that stops anywhere leaves only unlisted objects, which `garbage` deletes.
@@ -32,12 +33,15 @@ from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
 from streamlog.storage.tier.formats import TierCatalog, TierCatalogEntry
 
 OBJECT_BYTES: Final = 16 << 20
-"""An object ends after the block that brings it to this size, or at the end of its segment."""
+"""The target size of an object in tiered storage.
+
+An object ends after the block that brings it to this size, or at the end of its segment.
+"""
 BLOCKS_MAX: Final = 1_000
 INDEX_BYTES_MAX: Final = 32 << 10
 """The most bytes that are read for an object's index. It is enough for BLOCKS_MAX blocks."""
 OBJECTS_PER_CHANGE_MAX: Final = 16
-"""One change uploads or erases from this many objects at most, so that partitions take turns."""
+"""The most objects that one `TierChange` uploads or rewrites, so that partitions take turns."""
 EXPIRED_OBJECTS_MAX: Final = 256
 """One round of retention lets this many objects of a partition expire at most."""
 OBJECTS_MAX: Final = 250_000
@@ -79,9 +83,15 @@ class TierChange:
         )
         self.catalog = TierCatalog()
         self.has_rebuilt_catalog = False
-        """Whether `open` has rebuilt the catalog. Such a change does nothing else."""
+        """Whether `open` found the catalog lost, and rebuilt it from the objects in the object store.
+
+        Such a change only commits the rebuilt catalog. It uploads no segments and erases no keys.
+        """
         self.leaves_garbage = False
-        """Whether the change drops objects that `delete_dropped_objects` does not delete."""
+        """Whether the change leaves unlisted objects in the store, which a later sweep must delete.
+
+        `delete_dropped_objects` does not delete those objects.
+        """
 
     async def open(self) -> None:
         """Load the partition's list of objects, and drop those whose records have all been deleted.
@@ -152,9 +162,9 @@ class TierChange:
         tier = self._tier
         catalog = self.catalog
         creation = self._partition.creation
-        orders = pending_tier_erasures(self._committed_orders)
-        erasure_position = tier.erasing_through or orders[-1].position
-        rules = blocks.erasure_rules(orders, creation)
+        erasure_orders = pending_tier_erasures(self._committed_orders)
+        erasure_position = tier.erasing_through or erasure_orders[-1].position
+        erasure_rules = blocks.erasure_rules(erasure_orders, creation)
         start_index = catalog.index_of_offset(tier.erasing_from)
         end_index = min(
             len(catalog), catalog.index_of_offset(creation.offset_at(erasure_position) - 1) + 1
@@ -169,7 +179,7 @@ class TierChange:
             object_blocks = await self._download_blocks(entry)
             is_changed = False
             for block_index, frames in enumerate(object_blocks):
-                object_blocks[block_index] = await self._filter_block(frames, rules)
+                object_blocks[block_index] = await self._filter_block(frames, erasure_rules)
                 is_changed |= object_blocks[block_index] is not frames
             if is_changed:
                 entries[entry_index] = await self._upload_object(
@@ -231,13 +241,16 @@ class TierChange:
 
     def _tier_with_totals(self) -> Tier:
         size_bytes = 0
-        latest_ms = NO_TIMESTAMP
+        max_timestamp_ms = NO_TIMESTAMP
         for entry in self.catalog:
             size_bytes += entry.size_bytes
-            latest_ms = max(latest_ms, entry.max_timestamp_ms, entry.newest_ms)
-        count = len(self.catalog)
+            max_timestamp_ms = max(max_timestamp_ms, entry.max_timestamp_ms, entry.newest_ms)
+        object_count = len(self.catalog)
         return replace(
-            self._tier, size_bytes=size_bytes, object_count=count, max_timestamp_ms=latest_ms
+            self._tier,
+            size_bytes=size_bytes,
+            object_count=object_count,
+            max_timestamp_ms=max_timestamp_ms,
         )
 
     async def _read_object_blocks(self, offset: Offset, end: Position) -> list[bytes]:
@@ -273,8 +286,10 @@ class TierChange:
             raise leader_unavailable_error("the cleaner has joined the segment to a later one")
         return object_blocks
 
-    async def _filter_block(self, frames: bytes, rules: Rules) -> bytes:
-        return await self._worker.run(partial(blocks.filter_block, frames, rules, self._identity))
+    async def _filter_block(self, frames: bytes, erasure_rules: Rules) -> bytes:
+        return await self._worker.run(
+            partial(blocks.filter_block, frames, erasure_rules, self._identity)
+        )
 
     async def _download_blocks(self, entry: TierCatalogEntry) -> list[bytes]:
         return await self._folder.get(entry.name, partial(formats.decode_blocks, entry.name))
@@ -298,27 +313,31 @@ class TierChange:
         A forced recovery needs this, because the surviving replica may know only a catalog that has
         since been replaced and deleted.
         """
-        by_end = await self._worker.run(
+        objects_by_end_offset = await self._worker.run(
             partial(_names_by_end_offset, await self._folder.list_object_sizes())
         )
         entries = []
-        end = self._tier.end
-        while end > self._start:
-            if end not in by_end:
+        end_offset = self._tier.end
+        while end_offset > self._start:
+            if end_offset not in objects_by_end_offset:
                 raise StoreFailed(
                     f"{self._folder.location} has neither the catalog nor the records before offset"
-                    f" {end}; check remote.storage.location, restore the objects, or trim the"
+                    f" {end_offset}; check remote.storage.location, restore the objects, or trim the"
                     " partition to that offset"
                 )
-            _, name = max(by_end[end])  # The newest one has had the most erasures.
+            _, name = max(
+                objects_by_end_offset[end_offset]
+            )  # The newest one has had the most erasures.
             decode = partial(formats.decode_index, name)
             entry, _ = await self._folder.get(name, decode, 0, INDEX_BYTES_MAX)
-            if len(by_end[end]) > 1:  # It may be garbage that another node is about to delete.
+            if (
+                len(objects_by_end_offset[end_offset]) > 1
+            ):  # It may be garbage that another node is about to delete.
                 entry = await self._upload_object(
                     entry.with_stamp(self.stamp), await self._download_blocks(entry)
                 )
             entries.append(entry)
-            end = entry.base
+            end_offset = entry.base
         await self._folder.write_marker()
         return await self._worker.run(
             partial(TierCatalog().with_replaced_entries, 0, 0, reversed(entries))

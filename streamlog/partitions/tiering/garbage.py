@@ -1,7 +1,8 @@
-"""Deletes the objects that no catalog can list any more, and those of deleted topics.
+"""Deletes unused objects from the object store of tiered topics.
 
-Neither rule depends on a clock or on being the leader. Each follows from something committed, so it
-holds however stale the node is, and however late its request reaches the store.
+An object is unused if no present or future catalog can list it, or its topic was deleted. Neither
+rule depends on a clock or on being the leader. Each follows from something committed, so it holds
+however stale the node is, and however late its request reaches the store.
 """
 
 from __future__ import annotations
@@ -15,34 +16,37 @@ from streamlog.storage.tier.folder import TierFolder, TierStore
 from streamlog.storage.tier.formats import TierCatalog, catalog_name, parse_object_name
 
 SWEEP_INTERVAL_MS: Final = 3_600_000
-"""How often folders are listed routinely, to find lost objects and writes that arrived late."""
+"""How often partitions' folders in the object store are routinely checked.
+
+The check finds objects that are missing, and unused objects whose upload arrived late.
+"""
 
 
 def find_garbage_objects(
     sizes_by_name: Mapping[str, int],
     catalog: TierCatalog,
-    stamp: TierStamp,
+    catalog_stamp: TierStamp,
     last_decided_change: tuple[int, int],
 ) -> list[str]:
     """Return the names of a partition's objects that no present or future catalog can list.
 
-    `sizes_by_name` has the names of all objects, and `stamp` identifies the committed `catalog`. `last_decided_change` is a
+    `sizes_by_name` has the names of all objects, and `catalog_stamp` identifies the committed `catalog`. `last_decided_change` is a
     (term, serial number) up to which every change of the objects had committed or failed for good while
     that catalog was current. The objects of later changes are kept, because those changes may still
     commit.
     """
-    listed_names = {catalog_name(stamp), *(entry.name for entry in catalog)}
+    listed_names = {catalog_name(catalog_stamp), *(entry.name for entry in catalog)}
     unlisted_objects = (
         (name, parse_object_name(name)) for name in sizes_by_name if name not in listed_names
     )
-    stamps = (
+    unlisted_names_and_stamps = (
         (name, parsed_name.stamp)
         for name, parsed_name in unlisted_objects
         if parsed_name is not None
     )
     return [
         name
-        for name, object_stamp in stamps
+        for name, object_stamp in unlisted_names_and_stamps
         if (object_stamp.term, object_stamp.serial) <= last_decided_change
     ]
 
@@ -74,7 +78,10 @@ class DeletedTopicSweeper:
         self._deleted_topic_count = 0
         self._next_sweep_ms = 0.0
         self._folder_emptied_at_ms: dict[tuple[int, int], float] = {}
-        """When each folder was emptied. Its marker stays for a second sweep, which finds late writes."""
+        """When the objects of each deleted topic's partition were deleted, by topic id and partition.
+
+        The folder's marker object stays until a second sweep, which deletes uploads that arrived late.
+        """
 
     async def sweep_if_due(self, state: MetadataState, now_ms: float) -> None:
         """Delete the objects of all deleted topics, after a topic's deletion or else once an hour.

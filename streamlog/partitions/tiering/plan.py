@@ -1,4 +1,7 @@
-"""Decides which segments move to the object store, and describes a tier to retention, without I/O."""
+"""Decides which segments move to the object store, without doing any I/O.
+
+It also presents a partition's uploaded objects as segments, so that retention can treat them alike.
+"""
 
 from __future__ import annotations
 
@@ -37,13 +40,17 @@ def segments_to_upload(
     extents: Sequence[SegmentExtent], config: TopicConfig, now_ms: int, *, is_time_certain: bool
 ) -> list[SegmentToUpload]:
     """Return the segments that exceed the local retention and should be uploaded, oldest first."""
-    end = first_retained_offset(
+    upload_end = first_retained_offset(
         extents, 0, local_retention_policy(config, is_time_certain=is_time_certain), now_ms
     )
     if window_ms := config.deduplication_window_ms:
         # A new leader reads the ids before it accepts any, and must not need the store for that.
-        window = RetentionPolicy(window_ms if is_time_certain else UNLIMITED, UNLIMITED)
-        end = min(end, first_retained_offset(extents, 0, window, now_ms))
+        deduplication_retention = RetentionPolicy(
+            window_ms if is_time_certain else UNLIMITED, UNLIMITED
+        )
+        upload_end = min(
+            upload_end, first_retained_offset(extents, 0, deduplication_retention, now_ms)
+        )
     return [
         SegmentToUpload(
             Position(extent.end),
@@ -52,7 +59,7 @@ def segments_to_upload(
             next_extent.created_at_ms,
         )
         for extent, next_extent in pairwise(extents)
-        if extent.end <= end
+        if extent.end <= upload_end
     ]
 
 
@@ -70,8 +77,8 @@ def objects_as_segment_extents(
     position_of = creation.first_position
     for entry in oldest_objects:
         remaining_bytes -= entry.size_bytes
-        is_plausible = NO_TIMESTAMP != entry.newest_ms <= now_ms
-        newest_ms = entry.newest_ms if is_plausible else min(entry.closed_at_ms, now_ms)
+        is_timestamp_plausible = NO_TIMESTAMP != entry.newest_ms <= now_ms
+        newest_ms = entry.newest_ms if is_timestamp_plausible else min(entry.closed_at_ms, now_ms)
         extents.append(SegmentExtent(position_of(entry.end), entry.size_bytes, newest_ms, now_ms))
     if remaining_bytes:
         newest_ms = min(tier.max_timestamp_ms, now_ms)

@@ -1,7 +1,8 @@
-"""Does the work of one replica of a tiered partition, one piece at a time.
+"""Runs tiered storage for one replica: uploads, key erasures and the deletion of unneeded data.
 
-The leader changes the tier and sweeps its folder. Every replica frees its own disk, and sweeps the
-folder before it reports an erasure as done.
+The leader uploads and rewrites objects, and deletes unused ones from the partition's folder in the
+object store. Every replica drops its own local copies, and deletes the unused objects before it
+reports an erasure as done.
 
 Invariant: a replica drops records only after it has found their catalog in the store that it uses
 itself. So nodes that disagree about the store keep their copies.
@@ -48,11 +49,14 @@ from streamlog.storage.tier.folder import ObjectDamaged, TierFolder, TierStore
 from streamlog.storage.tier.formats import TierCatalog, catalog_name
 
 CONCURRENT_CHANGES_MAX: Final = 2
-"""The number of changes that a node makes at a time. Each has up to three objects' worth of memory."""
+"""The most uploads or erasures (`TierChange`) that a node runs in the object store at a time.
+
+Each uses up to three objects' worth of memory.
+"""
 CONCURRENT_CHECKS_MAX: Final = 4
-"""The number of folders that a node checks or sweeps at a time."""
+"""The most partitions whose objects a node verifies or cleans up in the object store at a time."""
 FOLLOWER_WAIT_MS: Final = 30_000
-"""The longest time for which a leader keeps moved entries for a follower that lacks them."""
+"""The longest time for which a leader keeps local copies of uploaded entries for a lagging follower."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -73,7 +77,7 @@ class TieringResources:
     )
     attempts: Iterator[int] = field(default_factory=count)
     erasure_pacer: BytePacer = field(init=False)
-    """Keeps erasures to the cleaner's rate."""
+    """Limits how fast objects are read to erase keys from them, to `cleaner.bytes.per.second`."""
 
     def __post_init__(self) -> None:
         self.erasure_pacer = BytePacer(
@@ -110,13 +114,20 @@ class TieredReplica:
         self.due_bytes, self.upload_due_since_ms = 0, 0.0
         """The size of the segments that wait for their upload, and when the wait began."""
         self.has_work_left = False
-        """Whether there is work left that needs no new entry in the log."""
+        """Whether tiered storage must run again for this replica, even if its log does not grow."""
         self.oldest_objects = OldestTierObjects(None, TierCatalog())
-        """The first entries of the catalog that this replica last saw as the leader."""
+        """A cache of the partition's oldest objects in the object store, for retention.
+
+        The entries come from the last catalog that this replica saw while it was the leader.
+        """
         self.verified_catalog_stamp: TierStamp | None = None
-        """The last catalog that this replica has found in the store."""
+        """Identifies the last catalog that this replica has confirmed to exist in the object store."""
         self.erasure_awaiting_sweep = self.last_swept_erasure = Position(0)
-        """The erasure whose status report waits for a sweep, and the last erasure that was swept."""
+        """The log positions of two key erasures, which track the deletion of objects with erased records.
+
+        `erasure_awaiting_sweep` is an erasure that is not reported as done until this replica has deleted
+        the old objects. `last_swept_erasure` is the last erasure for which it has deleted them.
+        """
         self._term = 0
         self._last_sweep_term = 0
         self._last_sweep_ms = 0.0
@@ -189,16 +200,18 @@ class TieredReplica:
         if not self.due_bytes:
             self.upload_due_since_ms = self._now_ms()
         self.due_bytes = sum(segment.size_bytes for segment in due_segments)
-        is_new = config.remote_storage_enable and self._committed_order.tier is None
-        has_expired = len(oldest_entries) > 0 and oldest_entries[0].end <= self.partition.start
+        needs_first_catalog = config.remote_storage_enable and self._committed_order.tier is None
+        has_expired_objects = (
+            len(oldest_entries) > 0 and oldest_entries[0].end <= self.partition.start
+        )
         if not self._may_change_tier or not (
-            due_segments or is_new or has_expired or self._is_catalog_lost
+            due_segments or needs_first_catalog or has_expired_objects or self._is_catalog_lost
         ):
             return
         async with self._resources.change_slots:
             # The tier exists before its first object does, so that every erasure looks at the store.
             if (change := await self._begin_tier_change()) is not None:
-                if due_segments and not is_new and not change.has_rebuilt_catalog:
+                if due_segments and not needs_first_catalog and not change.has_rebuilt_catalog:
                     await change.upload(due_segments)
                 await self._commit_change(change)
 
@@ -231,9 +244,11 @@ class TieredReplica:
         pacer = resources.erasure_pacer
 
         def is_due() -> bool:
-            orders = pending_tier_erasures(self._log.orders) if self._may_change_tier else ()
-            self.has_work_left |= bool(orders)
-            is_committed = any(order.position < self._group.commit_end for order in orders)
+            erasure_orders = (
+                pending_tier_erasures(self._log.orders) if self._may_change_tier else ()
+            )
+            self.has_work_left |= bool(erasure_orders)
+            is_committed = any(order.position < self._group.commit_end for order in erasure_orders)
             return is_committed and not pacer.ms_until_allowed(pacer.charged_bytes)
 
         if not is_due():
@@ -250,8 +265,8 @@ class TieredReplica:
         resources = self._resources
         if not self._may_change_tier or self._group.term != self._term:
             return None
-        attempt = next(resources.attempts) % (1 << 32) << 32 | resources.random.getrandbits(32)
-        change = TierChange(self.partition, self._folder, resources.store.worker, attempt)
+        attempt_id = next(resources.attempts) % (1 << 32) << 32 | resources.random.getrandbits(32)
+        change = TierChange(self.partition, self._folder, resources.store.worker, attempt_id)
         await change.open()
         return change
 
@@ -280,15 +295,20 @@ class TieredReplica:
         run_on_worker = self._resources.store.worker.run
         if tier is None or (term := self._log.term_at(self._group.commit_end)) is None:
             return
-        has_doubts = self._lost_objects_message or self._log.records.tier_reader.failure
-        pause_ms = (
+        suspects_lost_objects = self._lost_objects_message or self._log.records.tier_reader.failure
+        sweep_interval_ms = (
             self._resources.settings.current.retention_check_ms
-            if has_doubts
+            if suspects_lost_objects
             else garbage.SWEEP_INTERVAL_MS
         )
-        is_due = term != self._last_sweep_term or self._now_ms() >= self._last_sweep_ms + pause_ms
-        is_wanted = self.last_swept_erasure < self.erasure_awaiting_sweep <= tier.erased_through
-        if not (is_wanted or (is_leader and is_due)):
+        is_routine_sweep_due = (
+            term != self._last_sweep_term
+            or self._now_ms() >= self._last_sweep_ms + sweep_interval_ms
+        )
+        is_erasure_waiting = (
+            self.last_swept_erasure < self.erasure_awaiting_sweep <= tier.erased_through
+        )
+        if not (is_erasure_waiting or (is_leader and is_routine_sweep_due)):
             return
         # Only the leader knows that none of its own changes is under way.
         last_decided_change = term, tier.stamp.serial + is_leader

@@ -31,7 +31,10 @@ from streamlog.storage.tier.folder import NO_STORE_MESSAGE
 from streamlog.storage.tier.formats import TierCatalog
 
 ACTIVE_CHECK_INTERVAL_MS: Final = 1_000
-"""How often a replica is checked while its log grows. Idle ones wait for `retention.check.ms`."""
+"""How often tiered storage checks a replica for work while the replica's log is growing.
+
+Idle replicas are checked only every `retention.check.ms`.
+"""
 GROUPS_AT_ONCE: Final = 100
 
 _LOG = logging.getLogger(__name__)
@@ -61,7 +64,7 @@ class _ScheduledReplica:
     replica: TieredReplica
     task: asyncio.Task[None] | None = None
     commit_end: int = -1
-    """The replica's commit position when its work last ran."""
+    """The replica's commit position when tiered storage last worked on it, to detect new entries."""
     retry_at_ms: float = 0.0
 
 
@@ -92,11 +95,11 @@ class TieringScheduler:
     def start(self) -> None:
         """Start the background work of tiered storage, if the node has an object store."""
         if self._resources.store.location:
-            rounds = run_periodically(
+            periodic_scheduling = run_periodically(
                 self._schedule_replicas,
                 lambda: min(ACTIVE_CHECK_INTERVAL_MS, self._check_interval_ms()),
             )
-            self._tasks.start(rounds, "tiering")
+            self._tasks.start(periodic_scheduling, "tiering")
             self._tasks.start(
                 run_periodically(self._sweep_deleted_topics, self._check_interval_ms),
                 "deleted tiers",
@@ -149,24 +152,30 @@ class TieringScheduler:
         """Describe a replica's tiered storage, or return None if it has no objects and will get none."""
         log = cast("GroupLog", group.log)
         tier = _tier_of(group)
-        erasures = len(pending_tier_erasures(log.orders))
-        is_tiered = self._is_tiering_enabled(group) or (tier and tier.object_count) or erasures
+        pending_erasure_count = len(pending_tier_erasures(log.orders))
+        is_tiered = (
+            self._is_tiering_enabled(group) or (tier and tier.object_count) or pending_erasure_count
+        )
         if not is_tiered or log.needs_install:
             return None
         replica = self._replica(group.creation.group_id)
         now_ms = self._now_ms()
         failure = ""
-        since_ms = now_ms
+        failing_since_ms = now_ms
         if not self._resources.store.location:
             failure = NO_STORE_MESSAGE
-            since_ms = self._started_ms
+            failing_since_ms = self._started_ms
         elif replica and replica.failure:
             failure = replica.failure
-            since_ms = replica.failing_since_ms
-        elif tier and (read := log.records.tier_reader.failure) and read.last_ms > read.since_ms:
+            failing_since_ms = replica.failing_since_ms
+        elif (
+            tier
+            and (read_failure := log.records.tier_reader.failure)
+            and read_failure.last_ms > read_failure.since_ms
+        ):
             # The time after the last attempt does not count, because the reader may have left.
-            failure = read.reason
-            since_ms = now_ms - (read.last_ms - read.since_ms)
+            failure = read_failure.reason
+            failing_since_ms = now_ms - (read_failure.last_ms - read_failure.since_ms)
         due_bytes = replica.due_bytes if replica and group.is_established_leader else 0
         return TierStatus(
             local_start_offset=max(start_offset(group), log.records.remote_end),
@@ -175,9 +184,9 @@ class TieringScheduler:
             object_count=tier.object_count if tier else 0,
             due_bytes=due_bytes,
             due_ms=round(now_ms - replica.upload_due_since_ms) if replica and due_bytes else 0,
-            pending_erasures=erasures,
+            pending_erasures=pending_erasure_count,
             failure=failure,
-            failing_ms=round(now_ms - since_ms),
+            failing_ms=round(now_ms - failing_since_ms),
             slow_request_ms=self._resources.store.slow_request_ms(),
         )
 
@@ -257,16 +266,20 @@ class TieringScheduler:
             ):
                 break
         if replica.failure:
-            pause_ms = (self._now_ms() - replica.failing_since_ms) / 4
+            retry_delay_ms = (self._now_ms() - replica.failing_since_ms) / 4
             scheduled_replica.retry_at_ms = self._now_ms() + min(
-                pause_ms, self._check_interval_ms()
+                retry_delay_ms, self._check_interval_ms()
             )
         scheduled_replica.task = None
 
     async def _sweep_deleted_topics(self) -> None:
-        metadata = self._host.groups.get(METADATA_GROUP)
+        metadata_group = self._host.groups.get(METADATA_GROUP)
         state = self._view.state
-        if state is not None and metadata is not None and metadata.is_established_leader:
+        if (
+            state is not None
+            and metadata_group is not None
+            and metadata_group.is_established_leader
+        ):
             try:
                 await self._deleted_topic_sweeper.sweep_if_due(state, self._now_ms())
             except StoreFailed as error:

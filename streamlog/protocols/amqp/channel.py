@@ -1,4 +1,6 @@
-"""Handles the methods of one channel, and is the listener of the core's channel.
+"""Handles the AMQP 0-9-1 methods of one channel, and passes deliveries and confirms to its client.
+
+Deliveries and confirms come from the corresponding channel in `streamlog.messaging`.
 
 Publishes and acknowledgements are handled without waiting. Every other method first waits until the
 channel's earlier messages are stored, so a count or a `basic.get` includes them.
@@ -43,11 +45,11 @@ class AmqpChannel:
     def __init__(self, number: int, client: AmqpConnectionContext) -> None:
         self._channel_number = number
         self._client = client
-        self._messaging_channel = core = client.session.open_channel(
+        self._messaging_channel = messaging_channel = client.session.open_channel(
             weakref.proxy(self)
         )  # This avoids a cycle.
-        self._publisher = AmqpChannelPublisher(number, client, core)
-        self._deliverer = ChannelDeliverer(number, client, core)
+        self._publisher = AmqpChannelPublisher(number, client, messaging_channel)
+        self._deliverer = ChannelDeliverer(number, client, messaging_channel)
         self._declarer = ChannelDeclarer(client.session)
         self._consumers: dict[str, ChannelConsumer] = {}
         self._cancelled_consumer_tags: list[str] = []
@@ -70,16 +72,16 @@ class AmqpChannel:
             publisher.handle_body_frame(payload)
         elif frame_type == HEADER:
             publisher.handle_header_frame(payload)
-        elif (method := payload[:4]) == _PUBLISH_METHOD_ID:
+        elif (method_id := payload[:4]) == _PUBLISH_METHOD_ID:
             publisher.handle_publish_frame(payload)
-        elif method == _ACK_METHOD_ID and len(payload) == _ACK_PAYLOAD.size:
-            tag, bits = _ACK_PAYLOAD.unpack(payload)
-            self._deliverer.settle(tag, "acknowledged", multiple=bits & 1)
-        elif method in (_NACK_METHOD_ID, _REJECT_METHOD_ID):
+        elif method_id == _ACK_METHOD_ID and len(payload) == _ACK_PAYLOAD.size:
+            delivery_tag, ack_flags = _ACK_PAYLOAD.unpack(payload)
+            self._deliverer.settle(delivery_tag, "acknowledged", multiple=ack_flags & 1)
+        elif method_id in (_NACK_METHOD_ID, _REJECT_METHOD_ID):
             arguments = decode_method(payload)[1]
             outcome: SettleOutcome = "rejected"
             if arguments["requeue"]:
-                outcome = "returned" if method == _NACK_METHOD_ID else "requeued"
+                outcome = "returned" if method_id == _NACK_METHOD_ID else "requeued"
             multiple = arguments.get("multiple", False)
             self._deliverer.settle(arguments["delivery_tag"], outcome, multiple=multiple)
         else:
@@ -135,21 +137,23 @@ class AmqpChannel:
 
     async def _create_consumer(self, arguments: dict[str, Any]) -> ChannelConsumer:
         random = self._client.shared.random
-        tag = arguments["consumer_tag"] or f"amq.ctag-{random.getrandbits(88):022x}"
-        if tag in self._consumers:
-            raise AmqpError(AmqpReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {tag!r}")
-        self._consumers[tag] = await self._messaging_channel.consume(
+        consumer_tag = arguments["consumer_tag"] or f"amq.ctag-{random.getrandbits(88):022x}"
+        if consumer_tag in self._consumers:
+            raise AmqpError(
+                AmqpReplyCode.NOT_ALLOWED, f"attempt to reuse consumer tag {consumer_tag!r}"
+            )
+        self._consumers[consumer_tag] = await self._messaging_channel.consume(
             self._declarer.resolve_queue_name(arguments["queue"]),
-            tag,
+            consumer_tag,
             auto_ack=arguments["no_ack"],
             exclusive=arguments["exclusive"],
             arguments=arguments["arguments"],
         )
-        return self._consumers[tag]
+        return self._consumers[consumer_tag]
 
-    async def _handle_basic_get(self, name: str, *, auto_ack: bool) -> None:
+    async def _handle_basic_get(self, queue_name: str, *, auto_ack: bool) -> None:
         if delivery := await self._messaging_channel.get(
-            self._declarer.resolve_queue_name(name), auto_ack=auto_ack
+            self._declarer.resolve_queue_name(queue_name), auto_ack=auto_ack
         ):
             self._deliverer.send_get_ok(delivery)
         else:
@@ -171,8 +175,10 @@ class AmqpChannel:
         publisher = self._publisher
         deliverer = self._deliverer
         if publisher.is_in_confirm_mode if is_transactional else deliverer.is_transactional:
-            change = "confirm to tx" if is_transactional else "tx to confirm"
-            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, f"cannot switch from {change} mode")
+            mode_change_text = "confirm to tx" if is_transactional else "tx to confirm"
+            raise AmqpError(
+                AmqpReplyCode.PRECONDITION_FAILED, f"cannot switch from {mode_change_text} mode"
+            )
         if not is_transactional:
             publisher.enable_confirms()
         elif not deliverer.is_transactional:
@@ -234,8 +240,8 @@ class AmqpChannel:
 
     # These methods implement `streamlog.messaging.session.Listener`.
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        self._publisher.send_confirms(numbers, refusal)
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
+        self._publisher.send_confirms(publish_numbers, refusal)
 
     def deliver(
         self,

@@ -34,12 +34,12 @@ _CLOSE_OK: Final = encode_method_frame(0, "connection.close-ok")
 _LOG = logging.getLogger(__name__)
 
 
-def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
+def create_service(resources: MessagingResources, connection_tracker: ConnectionTracker) -> Service:
     """Return the service that handles each connection to a node's AMQP listeners."""
-    connect = partial(
+    create_connection = partial(
         AmqpConnection, resources, AmqpNodeState(resources.random, resources.count_refusal)
     )
-    return create_connection_service(SERVICE, connect, resources, connections)
+    return create_connection_service(SERVICE, create_connection, resources, connection_tracker)
 
 
 class AmqpConnection(BaseMessagingConnection[AmqpError]):
@@ -59,14 +59,14 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
             self.create_next_protocol_connection = partial(Amqp1Connection, self._resources)
             return
         negotiated_settings = await run_handshake(stream, login)
-        details = {
+        connection_details = {
             "protocol": "AMQP 0-9-1",
             "name": negotiated_settings.connection_name,
             "client": negotiated_settings.client_software,
         }
-        session = await self._open_session(negotiated_settings.virtual_host, details)
+        session = await self._open_session(negotiated_settings.virtual_host, connection_details)
         connection_memory = ConnectionMemory(self._resources.held_bytes_by_user, login.session.user)
-        client = AmqpConnectionContext(
+        connection_context = AmqpConnectionContext(
             self._node_state,
             session,
             negotiated_settings,
@@ -74,8 +74,8 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
             connection_memory,
             login.user,
         )
-        client.send_method(0, "connection.open-ok")
-        self._dispatcher = AmqpFrameDispatcher(stream, client, login)
+        connection_context.send_method(0, "connection.open-ok")
+        self._dispatcher = AmqpFrameDispatcher(stream, connection_context, login)
         needed_bytes = FRAME_START.size
         while await self._wait_for_bytes(needed_bytes):
             try:
@@ -114,16 +114,16 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
             if not await self._stream.fill(len(buffer) + 1):
                 return
 
-    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
+    def _check_heartbeats(self, client_silence_ms: float, node_silence_ms: float) -> None:
         if (dispatcher := self._dispatcher) is None:
             if self._stream.is_closed:  # Its login would only delay those of other clients.
                 self.end(HangUp())
             return
         dispatcher.notify_if_blocked()
         if timeout_s := dispatcher.client.negotiated.heartbeat_s:
-            if node_ms >= 500 * timeout_s:
+            if node_silence_ms >= 500 * timeout_s:
                 self._output.add(_HEARTBEAT)
-            if client_ms > 2_000 * timeout_s:
+            if client_silence_ms > 2_000 * timeout_s:
                 error_message = f"missed heartbeats from client, timeout: {timeout_s}s"
                 self.end(HangUp(error_message))  # Some clients reconnect only after a lost socket.
 

@@ -34,7 +34,10 @@ class ChannelDeliverer:
         self._loop = asyncio.get_running_loop()
         self.is_transactional = False
         self._outcome_by_delivery_tag: dict[int, SettleOutcome] = {}
-        """Outcomes by delivery tag, kept until the end of this event loop turn or of the transaction."""
+        """The client's acks, nacks and rejects that are not applied yet, by delivery tag.
+
+        They are applied at the end of this event loop turn, or when the channel's transaction commits.
+        """
         self._settled_through_tag = 0
         """The client has settled every delivery up to and including this delivery tag."""
 
@@ -51,35 +54,37 @@ class ChannelDeliverer:
         This modifies the records: it clears their values and timestamps, so that the remaining fields
         can serve as the key of a cache of encoded properties.
         """
-        channel = self._channel_number
-        frame_bytes = self._client.negotiated.frame_bytes_max
+        channel_number = self._channel_number
+        frame_bytes_max = self._client.negotiated.frame_bytes_max
         cache = self._client.shared.delivery_cache
         method_prefix = _DELIVER_METHOD_ID + encode_field("s", consumer_tag)
-        size = len(method_prefix) + _TAG_AND_REDELIVERED.size
+        method_size_without_routing = len(method_prefix) + _TAG_AND_REDELIVERED.size
         parts = list[bytes]()
-        for tag, record in enumerate(records, first_delivery_number):
+        for delivery_tag, record in enumerate(records, first_delivery_number):
             body = record.value
             record.ClearField("value")
             record.ClearField("expires_at_ms")
             record.offset_delta = record.timestamp_delta_ms = 0
-            key = record.SerializeToString()
-            address, properties = cache.get(key) or cache.put_if_small(
-                key, _encode_routing_and_properties(record), len(key)
+            cache_key = record.SerializeToString()
+            encoded_routing, properties = cache.get(cache_key) or cache.put_if_small(
+                cache_key, _encode_routing_and_properties(record), len(cache_key)
             )
             parts += (
-                FRAME_START.pack(METHOD, channel, size + len(address)),
+                FRAME_START.pack(
+                    METHOD, channel_number, method_size_without_routing + len(encoded_routing)
+                ),
                 method_prefix,
-                _TAG_AND_REDELIVERED.pack(tag, redelivered),
-                address,
+                _TAG_AND_REDELIVERED.pack(delivery_tag, redelivered),
+                encoded_routing,
                 b"\xce",
-                encode_content_frames(channel, properties, body, frame_bytes),
+                encode_content_frames(channel_number, properties, body, frame_bytes_max),
             )
         self._client.output.add(b"".join(parts))
 
     def send_get_ok(self, delivery: FetchedMessage) -> None:
         """Answer a `basic.get` by sending `basic.get-ok` with the fetched message."""
         envelope = Envelope.from_record(delivery.record)
-        frame_bytes = self._client.negotiated.frame_bytes_max
+        frame_bytes_max = self._client.negotiated.frame_bytes_max
         arguments = delivery.number, delivery.redelivered, envelope.exchange, envelope.routing_key
         properties = encode_properties(envelope)
         self._client.output.add(
@@ -87,7 +92,7 @@ class ChannelDeliverer:
                 self._channel_number, "basic.get-ok", *arguments, delivery.messages_left
             )
             + encode_content_frames(
-                self._channel_number, properties, delivery.record.value, frame_bytes
+                self._channel_number, properties, delivery.record.value, frame_bytes_max
             )
         )
 
@@ -123,9 +128,9 @@ class ChannelDeliverer:
             return
         outcomes = self._outcome_by_delivery_tag
         self._outcome_by_delivery_tag = {}
-        for outcome, numbers in groupby(outcomes, outcomes.__getitem__):
+        for outcome, delivery_tags in groupby(outcomes, outcomes.__getitem__):
             self._messaging_channel.settle(
-                filter(self._messaging_channel.unsettled.__contains__, numbers), outcome
+                filter(self._messaging_channel.unsettled.__contains__, delivery_tags), outcome
             )
 
     def end_transaction(self, *, commits: bool) -> dict[int, SettleOutcome]:
@@ -152,5 +157,5 @@ class ChannelDeliverer:
 def _encode_routing_and_properties(record: Record) -> tuple[bytes, bytes]:
     """Return a record's encoded exchange and routing key, and its encoded properties."""
     envelope = Envelope.from_record(record)
-    address = encode_field("s", envelope.exchange) + encode_field("s", envelope.routing_key)
-    return address, encode_properties(envelope)
+    encoded_routing = encode_field("s", envelope.exchange) + encode_field("s", envelope.routing_key)
+    return encoded_routing, encode_properties(envelope)

@@ -58,7 +58,11 @@ def decode_envelope(exchange: str, routing_key: str, data: bytes) -> Envelope:
         raise AmqpError(
             AmqpReplyCode.FRAME_ERROR, f"the flags {flags:#06x} name an unknown property"
         )
-    properties = {name: reader.read_field(kind) for flag, name, kind in _PROPERTIES if flags & flag}
+    properties = {
+        name: reader.read_field(field_type)
+        for flag, name, field_type in _PROPERTIES
+        if flags & flag
+    }
     reader.check_no_bytes_left()
     headers = properties.pop("headers", None)
     return Envelope(exchange, routing_key, properties, headers)
@@ -86,8 +90,8 @@ def encode_properties(envelope: Envelope) -> bytes:
     excess_bytes = excess_bytes + len(encode_field("F", {OMITTED_COUNT_HEADER: 0}))
     header_count = len(kept_headers)
     while excess_bytes > 0:
-        size, name = header_sizes.pop()
-        excess_bytes -= size
+        header_bytes, name = header_sizes.pop()
+        excess_bytes -= header_bytes
         del kept_headers[name]
     return _encode_all_properties(
         replace(
@@ -98,28 +102,30 @@ def encode_properties(envelope: Envelope) -> bytes:
 
 
 def _encode_all_properties(envelope: Envelope) -> bytes:
-    values = {**envelope.properties, "headers": envelope.headers}
+    values_by_property = {**envelope.properties, "headers": envelope.headers}
     flags = 0
-    data = b""
-    for flag, name, kind in _PROPERTIES:
-        if (value := values.get(name)) is not None:
+    encoded_properties = b""
+    for flag, name, field_type in _PROPERTIES:
+        if (value := values_by_property.get(name)) is not None:
             flags |= flag
-            data += encode_field(kind, value)
-    return flags.to_bytes(2) + data
+            encoded_properties += encode_field(field_type, value)
+    return flags.to_bytes(2) + encoded_properties
 
 
-def encode_content_frames(channel: int, properties: bytes, body: bytes, frame_bytes: int) -> bytes:
-    """Return the header frame and the body frames, each of which has at most `frame_bytes`."""
+def encode_content_frames(
+    channel: int, properties: bytes, body: bytes, frame_bytes_max: int
+) -> bytes:
+    """Return the header frame and the body frames, each of which has at most `frame_bytes_max`."""
     body_size = len(body)
-    piece_bytes = frame_bytes - FRAME_OVERHEAD
+    body_bytes_per_frame = frame_bytes_max - FRAME_OVERHEAD
     header_start = _HEADER_FRAME_START.pack(
         HEADER, channel, 12 + len(properties), BASIC_CLASS_ID, body_size
     )
-    if 0 < body_size <= piece_bytes:
+    if 0 < body_size <= body_bytes_per_frame:
         body_start = FRAME_START.pack(BODY, channel, body_size)
         return b"".join((header_start, properties, b"\xce", body_start, body, b"\xce"))
-    pieces = (
-        encode_frame(BODY, channel, body[piece_start : piece_start + piece_bytes])
-        for piece_start in range(0, body_size, piece_bytes)
+    body_frames = (
+        encode_frame(BODY, channel, body[piece_start : piece_start + body_bytes_per_frame])
+        for piece_start in range(0, body_size, body_bytes_per_frame)
     )
-    return b"".join((header_start, properties, b"\xce", *pieces))
+    return b"".join((header_start, properties, b"\xce", *body_frames))

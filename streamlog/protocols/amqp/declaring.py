@@ -29,32 +29,34 @@ class ChannelDeclarer:
                 fields[name] = fields[name].replace("\n", "").replace("\r", "")
         session = self._session
         is_passive = fields.pop("passive", False)
-        change = session.unbind if method.endswith("unbind") else session.bind
+        bind_or_unbind = session.unbind if method.endswith("unbind") else session.bind
         match method:
             case "exchange.declare" if is_passive:
                 await session.check_exchange_exists(fields["exchange"])
             case "exchange.declare":
                 name = fields.pop("exchange")
-                type_ = fields.pop("exchange_type")
-                await session.declare_exchange(name, type_, **fields)
+                exchange_type = fields.pop("exchange_type")
+                await session.declare_exchange(name, exchange_type, **fields)
             case "exchange.delete":
                 await session.delete_exchange(fields.pop("exchange"), **fields)
             case "exchange.bind" | "exchange.unbind":
-                destination, source, key, arguments = fields.values()
-                await change(source, EXCHANGE, destination, key, arguments)
+                destination, source, routing_key, arguments = fields.values()
+                await bind_or_unbind(source, EXCHANGE, destination, routing_key, arguments)
             case "queue.declare":
                 name = fields.pop("queue")
-                counts = await (
+                queue_name_and_counts = await (
                     session.count_queue(name)
                     if is_passive
                     else session.declare_queue(name, **fields)
                 )
-                self._last_declared_queue = counts.name
-                return counts
+                self._last_declared_queue = queue_name_and_counts.name
+                return queue_name_and_counts
             case "queue.bind" | "queue.unbind":
-                name, source, key, arguments = fields.values()
+                name, source, routing_key, arguments = fields.values()
                 queue = self.resolve_queue_name(name)
-                await change(source, QUEUE, queue, key if key or name else queue, arguments)
+                await bind_or_unbind(
+                    source, QUEUE, queue, routing_key if routing_key or name else queue, arguments
+                )
             case "queue.purge":
                 return (await session.purge_queue(self.resolve_queue_name(fields["queue"])),)
             case "queue.delete":

@@ -49,14 +49,17 @@ class AmqpFrameDispatcher:
         self._login = login
         self._channels: dict[int, AmqpChannel] = {}
         self._checks_while_blocked: int | None = None
-        """How many periodic connection checks a blocked publish has waited through, or None."""
+        """How many periodic connection checks have run while flow control has blocked a publish.
+
+        It is None while no publish is blocked.
+        """
         self._has_sent_blocked = False
         self.failed_method_id = 0
 
     def release_channels(self) -> None:
         """Close all channels of the connection, without sending anything to the client."""
-        for number in list(self._channels):
-            self._remove_channel(number)
+        for channel_number in list(self._channels):
+            self._remove_channel(channel_number)
 
     def notify_if_blocked(self) -> None:
         """Send `connection.blocked` if a publish has waited for about a second.
@@ -73,7 +76,7 @@ class AmqpFrameDispatcher:
     async def handle_frames(self, data: bytes) -> int:
         """Handle all complete frames in the data, and return how many bytes the next frame needs."""
         channels = self._channels
-        size_max = self.client.negotiated.frame_bytes_max
+        frame_bytes_max = self.client.negotiated.frame_bytes_max
         unpack = FRAME_START.unpack_from
         end = len(data)
         needed_bytes = FRAME_START.size
@@ -81,11 +84,11 @@ class AmqpFrameDispatcher:
         work_since_yield = 0
         may_publish = False
         while (payload_start := byte_position + 7) <= end:
-            frame_type, channel_number, size = unpack(data, byte_position)
-            if size > size_max or frame_type not in FRAME_NAMES:
-                raise _bad_frame_header_error(frame_type, size, size_max)
-            if (payload_end := payload_start + size) >= end:
-                needed_bytes = size + FRAME_OVERHEAD
+            frame_type, channel_number, payload_size = unpack(data, byte_position)
+            if payload_size > frame_bytes_max or frame_type not in FRAME_NAMES:
+                raise _bad_frame_header_error(frame_type, payload_size, frame_bytes_max)
+            if (payload_end := payload_start + payload_size) >= end:
+                needed_bytes = payload_size + FRAME_OVERHEAD
                 break
             if data[payload_end] != FRAME_END:
                 raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
@@ -105,7 +108,9 @@ class AmqpFrameDispatcher:
                 self._close_channel_or_raise(
                     channel, AmqpError.from_error(error), frame_type, payload
                 )
-            work_since_yield += WORK_PER_FRAME if frame_type == BODY else WORK_PER_FRAME + size
+            work_since_yield += (
+                WORK_PER_FRAME if frame_type == BODY else WORK_PER_FRAME + payload_size
+            )
             if work_since_yield >= WORK_PER_TURN:
                 await asyncio.sleep(0)
                 work_since_yield = 0
@@ -114,10 +119,12 @@ class AmqpFrameDispatcher:
         return needed_bytes
 
     def _close_channel_or_raise(
-        self, channel: AmqpChannel | None, error: AmqpError, kind: int, payload: bytes
+        self, channel: AmqpChannel | None, error: AmqpError, frame_type: int, payload: bytes
     ) -> None:
         """Close the channel for an error, or raise the error if it must close the whole connection."""
-        method_id = int.from_bytes(payload[:4]) if kind == METHOD else METHODS["basic.publish"].id
+        method_id = (
+            int.from_bytes(payload[:4]) if frame_type == METHOD else METHODS["basic.publish"].id
+        )
         if channel is None or not error.closes_only_channel:
             self.failed_method_id = method_id
             raise error
@@ -131,30 +138,32 @@ class AmqpFrameDispatcher:
         self._checks_while_blocked = None
         self._has_sent_blocked = False
 
-    async def _handle_frame(self, kind: int, number: int, payload: bytes) -> None:
-        if kind == HEARTBEAT and not number:
+    async def _handle_frame(self, frame_type: int, channel_number: int, payload: bytes) -> None:
+        if frame_type == HEARTBEAT and not channel_number:
             return
-        if kind != METHOD:
+        if frame_type != METHOD:
             raise AmqpError(
-                AmqpReplyCode.UNEXPECTED_FRAME, f"got {FRAME_NAMES[kind]} on channel {number}"
+                AmqpReplyCode.UNEXPECTED_FRAME,
+                f"got {FRAME_NAMES[frame_type]} on channel {channel_number}",
             )
         method, arguments = decode_method(payload)
-        if not number:
+        if not channel_number:
             await self._handle_connection_method(method, arguments)
-        elif (channel := self._channels.get(number)) is None:
-            self._open_channel(number, method)
+        elif (channel := self._channels.get(channel_number)) is None:
+            self._open_channel(channel_number, method)
         elif method == "channel.close":
             await channel.flush_and_release()
-            self.client.send_method(number, "channel.close-ok")
-            self._remove_channel(number)
+            self.client.send_method(channel_number, "channel.close-ok")
+            self._remove_channel(channel_number)
         elif method == "channel.open":
             raise AmqpError(
-                AmqpReplyCode.CHANNEL_ERROR, f"second 'channel.open' seen on channel {number}"
+                AmqpReplyCode.CHANNEL_ERROR,
+                f"second 'channel.open' seen on channel {channel_number}",
             )
         elif not channel.is_closing:
             await channel.handle_method(method, arguments)
         elif method == "channel.close-ok":
-            self._remove_channel(number)
+            self._remove_channel(channel_number)
             await channel.flush_and_release()
 
     async def _handle_connection_method(self, method: str, arguments: dict[str, Any]) -> None:
@@ -177,7 +186,7 @@ class AmqpFrameDispatcher:
     def _open_channel(self, channel_number: int, method: str) -> None:
         if method == "channel.close-ok":  # Both sides have closed the channel at the same time.
             return
-        shares = self.client.shared.channel_counts
+        channel_limit = self.client.shared.channel_counts
         user = self._login.session.user
         if method != "channel.open":
             raise AmqpError(
@@ -188,23 +197,24 @@ class AmqpFrameDispatcher:
                 AmqpReplyCode.NOT_ALLOWED,
                 f"channel {channel_number} is above channel_max ({channels_max})",
             )
-        if not shares.may_take(user):
-            error_message = f"the node has reached its limit of {shares.limit:,} channels"
+        if not channel_limit.may_take(user):
+            error_message = f"the node has reached its limit of {channel_limit.limit:,} channels"
             raise AmqpError(
-                AmqpReplyCode.NOT_ALLOWED, error_message + shares.describe_user_share(user)
+                AmqpReplyCode.NOT_ALLOWED, error_message + channel_limit.describe_user_share(user)
             )
         self._channels[channel_number] = AmqpChannel(channel_number, self.client)
-        shares.take(user)
+        channel_limit.take(user)
         self.client.send_method(channel_number, "channel.open-ok")
 
-    def _remove_channel(self, number: int) -> None:
+    def _remove_channel(self, channel_number: int) -> None:
         self.client.shared.channel_counts.release(self._login.session.user)
-        self._channels.pop(number).release()
+        self._channels.pop(channel_number).release()
 
 
-def _bad_frame_header_error(kind: int, size: int, size_max: int) -> AmqpError:
-    if kind not in FRAME_NAMES:
-        return AmqpError(AmqpReplyCode.FRAME_ERROR, f"a frame has the unknown type {kind}")
+def _bad_frame_header_error(frame_type: int, payload_size: int, frame_bytes_max: int) -> AmqpError:
+    if frame_type not in FRAME_NAMES:
+        return AmqpError(AmqpReplyCode.FRAME_ERROR, f"a frame has the unknown type {frame_type}")
     return AmqpError(
-        AmqpReplyCode.FRAME_ERROR, f"a frame of {size} bytes is above frame_max ({size_max})"
+        AmqpReplyCode.FRAME_ERROR,
+        f"a frame of {payload_size} bytes is above frame_max ({frame_bytes_max})",
     )

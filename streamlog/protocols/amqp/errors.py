@@ -74,14 +74,15 @@ class AmqpError(MessagingProtocolError):
             return error
         if code := _CODE_BY_ERROR_TYPE.get(type(error)):
             return cls(code, error.message)
-        info = error.reason.info
+        reason_info = error.reason.info
         fallback_code = (
             AmqpReplyCode.CONNECTION_FORCED
-            if info.retriable or info.indefinite
+            if reason_info.retriable or reason_info.indefinite
             else AmqpReplyCode.PRECONDITION_FAILED
         )
         return cls(
-            _CODE_BY_REASON.get(error.reason) or _CODE_BY_STATUS.get(info.code, fallback_code),
+            _CODE_BY_REASON.get(error.reason)
+            or _CODE_BY_STATUS.get(reason_info.code, fallback_code),
             error.message,
         )
 

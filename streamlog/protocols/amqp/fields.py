@@ -54,18 +54,18 @@ class AmqpFieldReader:
         self._position = 0
         self._nesting_depth = depth
 
-    def read_field(self, kind: str) -> Any:
-        """Decode the next field, whose `kind` is a letter such as "H" (16-bit integer) or "F" (table).
+    def read_field(self, field_type: str) -> Any:
+        """Decode the next field, whose `field_type` is a letter such as "H" (16-bit integer) or "F" (table).
 
         The module's docstring lists all letters.
         """
-        if kind == "s":
+        if field_type == "s":
             return self._read_bytes(self._read_bytes(1)[0]).decode("utf-8", _KEEP_INVALID_UTF8)
-        if kind == "S":
+        if field_type == "S":
             return self._read_size_prefixed()
-        if kind == "F":
+        if field_type == "F":
             return self._nested_reader().read_table()
-        return int.from_bytes(self._read_bytes(_INTEGER_WIDTHS[kind]))
+        return int.from_bytes(self._read_bytes(_INTEGER_WIDTHS[field_type]))
 
     def read_table(self) -> Table:
         """Decode the rest of the data as the name-value pairs of a field table.
@@ -113,23 +113,23 @@ class AmqpFieldReader:
             )
 
     def _read_value(self) -> Value:
-        if (letter := self._read_bytes(1)) == b"S":
+        if (type_letter := self._read_bytes(1)) == b"S":
             return to_text(self._read_size_prefixed())
-        if letter == b"V":
+        if type_letter == b"V":
             return None
-        if letter in _NUMBER_TYPE_BY_LETTER:
-            kind, form = _NUMBER_TYPE_BY_LETTER[letter]
-            numbers = form.unpack(self._read_bytes(form.size))
-            number: Any = numbers if kind == "decimal" else numbers[0]
-            return Scalar(kind, number) if isinstance(kind, str) else number
-        if letter == b"F":
+        if type_letter in _NUMBER_TYPE_BY_LETTER:
+            number_type, number_struct = _NUMBER_TYPE_BY_LETTER[type_letter]
+            unpacked_values = number_struct.unpack(self._read_bytes(number_struct.size))
+            number: Any = unpacked_values if number_type == "decimal" else unpacked_values[0]
+            return Scalar(number_type, number) if isinstance(number_type, str) else number
+        if type_letter == b"F":
             return self._nested_reader().read_table()
-        if letter == b"A":
+        if type_letter == b"A":
             return self._nested_reader().read_array()
-        if letter == b"x":
+        if type_letter == b"x":
             return self._read_size_prefixed()
         raise AmqpError(
-            AmqpReplyCode.FRAME_ERROR, f"a table has a value of the unknown type {letter!r}"
+            AmqpReplyCode.FRAME_ERROR, f"a table has a value of the unknown type {type_letter!r}"
         )
 
     def _nested_reader(self) -> AmqpFieldReader:
@@ -154,21 +154,29 @@ def _field_too_long_error() -> AmqpError:
     return AmqpError(AmqpReplyCode.FRAME_ERROR, "a field is longer than its frame or its table")
 
 
-def encode_field(kind: str, value: Any) -> bytes:
-    """Encode an AMQP field, whose `kind` is a letter such as "s" (short string) or "F" (table).
+def encode_field(field_type: str, value: Any) -> bytes:
+    """Encode an AMQP field, whose `field_type` is a letter such as "s" (short string) or "F" (table).
 
     A short string is cut off at 255 bytes. Only a message from another protocol can have a longer one.
     """
-    if kind == "s":
+    if field_type == "s":
         data = value.encode("utf-8", _KEEP_INVALID_UTF8)[:255]
         return b"%c%b" % (len(data), data)
-    if kind == "F":
+    if field_type == "F":
         parts: list[bytes] = []
-        for name, member in value.items():
+        for name, entry_value in value.items():
             data = name.encode("utf-8", _KEEP_INVALID_UTF8)[:255]
-            parts += len(data).to_bytes(), data, b"V" if member is None else _encode_value(member)
+            parts += (
+                len(data).to_bytes(),
+                data,
+                b"V" if entry_value is None else _encode_value(entry_value),
+            )
         return _with_size_prefix(b"".join(parts))
-    return _with_size_prefix(value) if kind == "S" else int.to_bytes(value, _INTEGER_WIDTHS[kind])
+    return (
+        _with_size_prefix(value)
+        if field_type == "S"
+        else int.to_bytes(value, _INTEGER_WIDTHS[field_type])
+    )
 
 
 def _encode_value(value: Value) -> bytes:
@@ -183,10 +191,14 @@ def _encode_value(value: Value) -> bytes:
     if isinstance(value, bytes):
         return b"x" + _with_size_prefix(value)
     if isinstance(value, Scalar):
-        letter, form = _LETTER_BY_NUMBER_TYPE[int if value.kind == "int64" else value.kind]
-        return letter + form.pack(*(value.value if value.kind == "decimal" else [value.value]))
-    letter, form = _LETTER_BY_NUMBER_TYPE[type(value)]
-    return letter + form.pack(value)
+        type_letter, number_struct = _LETTER_BY_NUMBER_TYPE[
+            int if value.kind == "int64" else value.kind
+        ]
+        return type_letter + number_struct.pack(
+            *(value.value if value.kind == "decimal" else [value.value])
+        )
+    type_letter, number_struct = _LETTER_BY_NUMBER_TYPE[type(value)]
+    return type_letter + number_struct.pack(value)
 
 
 def _with_size_prefix(data: bytes) -> bytes:

@@ -61,7 +61,10 @@ class NegotiatedSettings:
     channels_max: int
     frame_bytes_max: int
     heartbeat_s: int
-    """The heartbeat timeout. Each side sends something twice in this time. 0 turns heartbeats off."""
+    """The heartbeat timeout in seconds, or 0 if heartbeats are off.
+
+    The client and the node each send at least two frames within this time.
+    """
     virtual_host: str
     connection_name: str
     client_software: str
@@ -112,19 +115,26 @@ async def run_handshake(stream: ByteStream, login: MessagingLogin) -> Negotiated
     )
 
 
-def _client_property_text(client: Table, key: str) -> str:
-    name = client.get(key)
-    return name[:200].encode(errors="replace").decode() if isinstance(name, str) else ""
+def _client_property_text(client_properties: Table, key: str) -> str:
+    property_value = client_properties.get(key)
+    return (
+        property_value[:200].encode(errors="replace").decode()
+        if isinstance(property_value, str)
+        else ""
+    )
 
 
-def _negotiated_limit(tune: dict[str, int], name: str, minimum: int, maximum: int) -> int:
+def _negotiated_limit(
+    tune_ok_arguments: dict[str, int], limit_name: str, minimum: int, maximum: int
+) -> int:
     """Return the value that the client chose for a limit in `connection.tune-ok`.
 
     The value 0 stands for `maximum`. Raises AmqpError if the value is not between `minimum` and `maximum`.
     """
-    if not minimum <= (value := tune[name] or maximum) <= maximum:
+    if not minimum <= (value := tune_ok_arguments[limit_name] or maximum) <= maximum:
         raise AmqpError(
-            AmqpReplyCode.NOT_ALLOWED, f"{name} is {value}, and must be from {minimum} to {maximum}"
+            AmqpReplyCode.NOT_ALLOWED,
+            f"{limit_name} is {value}, and must be from {minimum} to {maximum}",
         )
     return value
 

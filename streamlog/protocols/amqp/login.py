@@ -44,11 +44,13 @@ async def log_in(
 
 async def update_secret(login: MessagingLogin, secret: bytes) -> None:
     """Replace the connection's token or password with a newer one of the same user."""
-    roles = login.roles
+    previous_roles = login.roles
     if login.session.user:
         with _raise_login_failure_as(AmqpReplyCode.NOT_ALLOWED):
             await login.authenticate(secret.decode(errors="replace"))
-    if login.roles != roles:  # The core's session keeps the roles with which it was opened.
+    if (
+        login.roles != previous_roles
+    ):  # The core's session keeps the roles with which it was opened.
         raise AmqpError(
             AmqpReplyCode.CONNECTION_FORCED, "the new token has other roles; connect again"
         )

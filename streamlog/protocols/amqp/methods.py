@@ -119,9 +119,12 @@ class AmqpMethodDefinition:
 
     name: str
     id: int
-    """The class id and the method id, as the first four bytes of the payload hold them."""
+    """The AMQP class id in the upper 16 bits and the method id in the lower 16 bits.
+
+    These are the first four bytes of a method frame's payload.
+    """
     fields: tuple[tuple[str, str], ...]
-    """The name and the kind of each argument."""
+    """The name of each argument and its type letter, such as "s" for a short string or "" for a bit."""
 
 
 METHODS: Final = {
@@ -136,19 +139,22 @@ _METHODS_BY_ID: Final = {method.id: method for method in METHODS.values()}
 def decode_method(payload: bytes) -> tuple[str, dict[str, Any]]:
     """Decode a method frame's payload into the method's name and its arguments. Raises AmqpError."""
     reader = AmqpFieldReader(payload)
-    if (method := _METHODS_BY_ID.get(number := reader.read_field("I"))) is None:
+    if (method := _METHODS_BY_ID.get(class_and_method_id := reader.read_field("I"))) is None:
         raise AmqpError(
-            AmqpReplyCode.FRAME_ERROR, f"class {number >> 16} has no method {number & 0xFFFF}"
+            AmqpReplyCode.FRAME_ERROR,
+            f"class {class_and_method_id >> 16} has no method {class_and_method_id & 0xFFFF}",
         )
     arguments: dict[str, Any] = {}
-    bits = mask = 0
-    for name, kind in method.fields:
-        if kind:
-            arguments[name] = reader.read_field(kind)
-            mask = 0
+    bit_flags = bit_mask = 0
+    for name, field_type in method.fields:
+        if field_type:
+            arguments[name] = reader.read_field(field_type)
+            bit_mask = 0
         else:
-            bits, mask = (bits, mask << 1) if mask else (reader.read_field("B"), 1)
-            arguments[name] = bool(bits & mask)
+            bit_flags, bit_mask = (
+                (bit_flags, bit_mask << 1) if bit_mask else (reader.read_field("B"), 1)
+            )
+            arguments[name] = bool(bit_flags & bit_mask)
     reader.check_no_bytes_left()
     arguments.pop("_", None)
     return method.name, arguments
@@ -159,16 +165,16 @@ def encode_method_frame(channel: int, name: str, *arguments: object) -> bytes:
     method = METHODS[name]
     values = iter(arguments)
     payload = bytearray(method.id.to_bytes(4))
-    mask = 0
-    for field, kind in method.fields:
-        value = _RESERVED_FIELD_VALUES[kind] if field == "_" else next(values)
-        mask = 0 if kind else mask << 1 or 1
-        if kind:
-            payload += encode_field(kind, value)
-        elif mask == 1:
+    bit_mask = 0
+    for field_name, field_type in method.fields:
+        value = _RESERVED_FIELD_VALUES[field_type] if field_name == "_" else next(values)
+        bit_mask = 0 if field_type else bit_mask << 1 or 1
+        if field_type:
+            payload += encode_field(field_type, value)
+        elif bit_mask == 1:
             payload.append(bool(value))
         elif value:
-            payload[-1] |= mask
+            payload[-1] |= bit_mask
     return encode_frame(METHOD, channel, bytes(payload))
 
 

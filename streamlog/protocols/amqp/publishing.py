@@ -133,10 +133,10 @@ class AmqpChannelPublisher:
 
     def _decode_and_check_envelope(self, target: PublishTarget, properties: bytes) -> Envelope:
         if (envelope := self._node_state.envelope_cache.get((target, properties))) is None:
-            exchange, key, _ = target
+            exchange, routing_key, _ = target
             if not exchange:
-                exchange, key = parse_reply_address(key)
-            envelope = decode_envelope(exchange, key, properties)
+                exchange, routing_key = parse_reply_address(routing_key)
+            envelope = decode_envelope(exchange, routing_key, properties)
             if "expiration" in envelope.properties:  # The core would accept its own mark EXPIRED.
                 check_expiration(envelope.properties["expiration"])
             self._node_state.envelope_cache.put_if_small(
@@ -160,12 +160,14 @@ class AmqpChannelPublisher:
         if self.is_in_confirm_mode:
             self._unconfirmed_numbers[publisher.published_count] = None
 
-    def _return_unroutable_message(self, message: Envelope, body: bytes) -> None:
+    def _return_unroutable_message(self, envelope: Envelope, body: bytes) -> None:
         self._send_basic_return(
-            message.exchange, message.routing_key, encode_properties(message), body
+            envelope.exchange, envelope.routing_key, encode_properties(envelope), body
         )
 
-    def _send_basic_return(self, exchange: str, key: str, properties: bytes, body: bytes) -> None:
+    def _send_basic_return(
+        self, exchange: str, routing_key: str, properties: bytes, body: bytes
+    ) -> None:
         self._client.output.add(
             encode_method_frame(
                 self._channel_number,
@@ -173,7 +175,7 @@ class AmqpChannelPublisher:
                 AmqpReplyCode.NO_ROUTE,
                 "NO_ROUTE",
                 exchange,
-                key,
+                routing_key,
             )
             + encode_content_frames(
                 self._channel_number, properties, body, self._client.negotiated.frame_bytes_max
@@ -188,22 +190,26 @@ class AmqpChannelPublisher:
                 self._messaging_channel.publisher.published_count
             )
 
-    def send_confirms(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def send_confirms(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         """Send publisher confirms for these messages: `basic.ack`, or `basic.nack` if they were refused.
 
         One frame with `multiple` covers them all, unless an earlier message is still unconfirmed.
         """
         if not self.is_in_confirm_mode:
             return
-        multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed_numbers))
-        for number in numbers:
-            del self._unconfirmed_numbers[number]
-        for number in numbers[-1:] if multiple else numbers:
-            tag = number - self._message_count_before_confirm_mode
-            answer = (
-                ("basic.nack", tag, multiple, False) if refusal else ("basic.ack", tag, multiple)
+        multiple = len(publish_numbers) > 1 and publish_numbers.start == next(
+            iter(self._unconfirmed_numbers)
+        )
+        for publish_number in publish_numbers:
+            del self._unconfirmed_numbers[publish_number]
+        for publish_number in publish_numbers[-1:] if multiple else publish_numbers:
+            delivery_tag = publish_number - self._message_count_before_confirm_mode
+            confirm_method_and_arguments = (
+                ("basic.nack", delivery_tag, multiple, False)
+                if refusal
+                else ("basic.ack", delivery_tag, multiple)
             )
-            self._client.send_method(self._channel_number, *answer)
+            self._client.send_method(self._channel_number, *confirm_method_and_arguments)
 
     def discard_unpublished(self) -> None:
         """Drop the partly received message, and the messages of the open transaction."""

@@ -29,7 +29,10 @@ class AmqpNodeState:
 
     random: Random
     count_refusal: Callable[[str, str], None]
-    """Counts a refusal for the metrics, by its method and reason."""
+    """A callback that counts, for the metrics, an error that was sent to a client.
+
+    Its arguments are the name of the operation and the name of the error's reason.
+    """
     target_cache: SmallValueCache[bytes, PublishTarget] = field(default_factory=SmallValueCache)
     envelope_cache: SmallValueCache[tuple[PublishTarget, bytes], Envelope] = field(
         default_factory=SmallValueCache

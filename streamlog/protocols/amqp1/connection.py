@@ -33,12 +33,21 @@ from streamlog.protocols.messaging.resources import ConnectionMemory, MessagingR
 PROTOCOL: Final = "AMQP1"
 SESSIONS_MAX: Final = 2_048
 HANDSHAKE_BYTES_MAX: Final = 64 << 10
-"""This leaves room for the longest JWT."""
+"""The most bytes that a client may send before its AMQP 1.0 connection is open.
+
+This leaves room for the longest JWT.
+"""
 IDLE_TIMEOUT_MS: Final = 60_000
-"""The node closes a connection that is silent for this long. It announces half of this time."""
+"""How long an AMQP 1.0 client may send nothing before the node closes its connection.
+
+The node announces half of this time as the `idle-time-out` of its `open` frame.
+"""
 _SOLE_CONNECTION_CAPABILITY: Final = "sole-connection-for-container"
 _GENERATED_CLIENT_ID: Final = re.compile(r"ID:[0-9a-f-]{36}:\d+")
-"""Matches the client ids that Qpid JMS generates. They are unique, so they need not be claimed."""
+"""Matches the client ids that Qpid JMS generates by itself.
+
+They are unique, so the node does not need to reserve them against use by other connections.
+"""
 
 _LOG = logging.getLogger(__name__)
 
@@ -71,31 +80,35 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         self._stage: Literal["header", "sasl", "opening", "open"] = "header"
         self._sessions: dict[int, AmqpSession] = {}
         self._sessions_owing_dispositions: dict[AmqpSession, None] = {}
-        """The sessions that still have to answer a disposition of the client."""
+        """The AMQP 1.0 sessions that have received a `disposition` frame and have not replied to it yet."""
         self._transactions = Amqp1OpenTransactions()
         self._heartbeat_ms = 0
         self._idle_timeout_ms = IDLE_TIMEOUT_MS
 
     async def _serve(self) -> None:
-        client = await self._handle_open(await self._run_handshake())
+        connection_context = await self._handle_open(await self._run_handshake())
         buffer = self._stream.buffer
         while self._close_reason is None:
-            size = self._next_frame_size()
-            if len(buffer) < size or client.work_since_yield >= WORK_PER_TURN:
+            frame_size = self._next_frame_size()
+            if len(buffer) < frame_size or connection_context.work_since_yield >= WORK_PER_TURN:
                 while self._sessions_owing_dispositions:
                     await self._sessions_owing_dispositions.popitem()[0].answer_dispositions()
-                if client.work_since_yield >= WORK_PER_TURN:
-                    client.work_since_yield = 0
+                if connection_context.work_since_yield >= WORK_PER_TURN:
+                    connection_context.work_since_yield = 0
                     await asyncio.sleep(0)
-                await self._wait_for_bytes_or_hang_up(size)
+                await self._wait_for_bytes_or_hang_up(frame_size)
                 continue
-            client.work_since_yield += WORK_PER_FRAME + size
-            channel, frame, payload = frames.decode_frame(self._take_bytes(size))
+            connection_context.work_since_yield += WORK_PER_FRAME + frame_size
+            channel, frame, payload = frames.decode_frame(self._take_bytes(frame_size))
             if frame is not None:
-                await self._handle_frame(client, channel, frame, payload)
+                await self._handle_frame(connection_context, channel, frame, payload)
 
     async def _handle_frame(
-        self, client: Amqp1ConnectionContext, channel: int, frame: Composite, payload: bytes
+        self,
+        connection_context: Amqp1ConnectionContext,
+        channel: int,
+        frame: Composite,
+        payload: bytes,
     ) -> None:
         if frame.kind == "close":
             await self._end_sessions(list(self._sessions), frame)
@@ -111,7 +124,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
                 raise limit_exceeded_error(
                     SESSIONS_MAX, "sessions, with channels below that number"
                 )
-            self._sessions[channel] = self._begin_session(client, channel, frame)
+            self._sessions[channel] = self._begin_session(connection_context, channel, frame)
         elif frame.kind == "end":
             await self._end_sessions([channel], frame)
             self._output.add(self._encode_frame(channel, "end"))
@@ -121,9 +134,9 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
                 self._sessions_owing_dispositions[session] = None
 
     def _begin_session(
-        self, client: Amqp1ConnectionContext, channel: int, frame: Composite
+        self, connection_context: Amqp1ConnectionContext, channel: int, frame: Composite
     ) -> AmqpSession:
-        return AmqpSession(client, self._transactions, channel, frame)
+        return AmqpSession(connection_context, self._transactions, channel, frame)
 
     async def _end_sessions(self, channels: list[int], frame: Composite) -> None:
         for channel in channels:
@@ -155,8 +168,8 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         del self._stream.buffer[:size]
         return data
 
-    def _send_frame(self, kind: str, /, **fields: Any) -> None:
-        self._output.add(self._encode_frame(0, kind, **fields))
+    def _send_frame(self, performative: str, /, **fields: Any) -> None:
+        self._output.add(self._encode_frame(0, performative, **fields))
 
     # The handshake.
 
@@ -181,7 +194,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
     async def _log_in_as_guest(self) -> None:
         await self._login.log_in(GUEST, None)
 
-    async def _read_expected_frame(self, kind: str) -> Composite:
+    async def _read_expected_frame(self, expected_performative: str) -> Composite:
         stream = self._stream
         frame = None
         while frame is None:
@@ -195,8 +208,11 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
                 )
             await self._wait_for_bytes_or_hang_up(size)
             frame = frames.decode_frame(self._take_bytes(size))[1]
-        if frame.kind != kind:
-            raise Amqp1Error(Amqp1Condition.ILLEGAL_STATE, f"expected {kind}, but got {frame.kind}")
+        if frame.kind != expected_performative:
+            raise Amqp1Error(
+                Amqp1Condition.ILLEGAL_STATE,
+                f"expected {expected_performative}, but got {frame.kind}",
+            )
         return frame
 
     async def _log_in(self) -> None:
@@ -233,7 +249,7 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
                     f"{field.replace('_', '-')} is {value}, but must be at least {minimum}"
                 )
                 raise Amqp1Error(Amqp1Condition.INVALID_FIELD, error_message)
-        client = Amqp1ConnectionContext(
+        connection_context = Amqp1ConnectionContext(
             self._output,
             ConnectionMemory(self._resources.held_bytes_by_user, self._login.session.user),
             self._login.user,
@@ -243,27 +259,31 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
             partial(self._resources.count_refusal, f"{self._protocol}/Link"),
             self._encode_frame,
         )
-        await self._set_up_client_session(client, frame)
+        await self._set_up_client_session(connection_context, frame)
         self._send_open({"product": "streamlog", "version": VERSION})
         self._stage = "open"
         self._heartbeat_ms = (frame.idle_time_out or 0) // 2
-        return client
+        return connection_context
 
     async def _set_up_client_session(
-        self, client: Amqp1ConnectionContext, frame: Composite
+        self, connection_context: Amqp1ConnectionContext, frame: Composite
     ) -> None:
         """Open the client's session in the messaging core, as its `open` frame describes.
 
         If the client asks to be the only connection with its container id, this reserves that id.
         """
-        client.session = await self._open_vhost_session(frame)
-        client.endpoints = endpoints = ImplicitDestinations(client.session)
-        client.container_id = client.container_id or f"{client.session.id:x}"
+        connection_context.session = await self._open_vhost_session(frame)
+        connection_context.endpoints = implicit_destinations = ImplicitDestinations(
+            connection_context.session
+        )
+        connection_context.container_id = (
+            connection_context.container_id or f"{connection_context.session.id:x}"
+        )
         if _SOLE_CONNECTION_CAPABILITY in frame.desired and not _GENERATED_CLIENT_ID.fullmatch(
             frame.container_id
         ):
             try:
-                await endpoints.claim_client_id(frame.container_id)
+                await implicit_destinations.claim_client_id(frame.container_id)
             except StreamlogError as error:
                 if error.reason is not Reason.QUEUE_LOCKED:
                     raise
@@ -313,19 +333,19 @@ class Amqp1Connection(BaseMessagingConnection[Amqp1Error]):
         while self._sessions:
             self._sessions.popitem()[1].release("requeued")
 
-    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
+    def _check_heartbeats(self, client_silence_ms: float, node_silence_ms: float) -> None:
         if self._stage != "open":
             if (
                 self._stream.is_closed and self.must_log_in
             ):  # Its login would delay those of others.
                 self.end(HangUp())
-        elif client_ms > self._idle_timeout_ms:
+        elif client_silence_ms > self._idle_timeout_ms:
             self.end(
                 limit_exceeded_error(
                     self._idle_timeout_ms, "ms without a frame from the client (idle timeout)"
                 )
             )
-        elif 0 < self._heartbeat_ms <= node_ms:
+        elif 0 < self._heartbeat_ms <= node_silence_ms:
             self._output.add(frames.HEARTBEAT)
 
     def log_closed(self, reason: str) -> None:

@@ -1,6 +1,6 @@
-"""Provides the link on which a client receives from a queue or a subscription.
+"""Implements the AMQP 1.0 link on which a client receives from a queue or a subscription.
 
-Each link has its own channel of the core, so that a lost permission ends only that link.
+Each link has its own channel in the messaging core, so that a lost permission ends only that link.
 
 Invariant: the messages that wait in a link never exceed its credit.
 """
@@ -81,15 +81,24 @@ class ConsumerLink(Amqp1Link):
     ) -> None:
         super().__init__(window, handle)
         self.channel, self.unsettled = self.client.session.open_channel(self), unsettled
-        """The unsettled deliveries of the whole session, by their ids."""
+        """The link's channel in the messaging core, and the unsettled deliveries of its AMQP session.
+
+        `unsettled` is keyed by delivery id, and all links of the session share it.
+        """
         self.delivery_numbers_in_transactions: set[int] = set()
-        """The numbers of the deliveries settled in open transactions. They keep the channel open."""
+        """The messaging core's numbers of the deliveries that the client has settled in open transactions.
+
+        The link's channel stays open as long as there are any, even after the link has ended.
+        """
         self._delivery_id_by_number: dict[int, int] = {}
         self._consumer: ChannelConsumer | None = None
         self._subscription_options = SubscriptionOptions()
         self._default_outcome: DeliveryOutcome = "unseen"
         self._unsent_messages: deque[tuple[int, Record, int, int]] = deque()
-        """The number, record, count of failed deliveries and size of each unsent message."""
+        """The messages that wait to be sent to the client.
+
+        Each is a tuple of its delivery number, its record, its count of failed deliveries and its size.
+        """
         self._unsent_bytes = self._message_bytes_max = self._undeliverable_count = (
             self._last_delivery_number
         ) = 0
@@ -103,14 +112,14 @@ class ConsumerLink(Amqp1Link):
         if source.kind != "source":
             raise malformed_error(f"the source of a link cannot be a {source.kind}")
         address = await self._resolve_address(source)
-        interest = self._parse_filters(source)
+        subscription_options = self._parse_filters(source)
         if "::" in address.key and address.exchange:
             raise unsupported_error(
                 f"ADDRESS::QUEUE is not supported, as in {address.key!a}; use a shared subscription"
             )
         if address.exchange:
-            self._subscription_options = interest = self._with_subscription_name(
-                interest, attach.name, source
+            self._subscription_options = subscription_options = self._with_subscription_name(
+                subscription_options, attach.name, source
             )
             if address.key.startswith(TEMPORARY_PREFIX):
                 await self.client.session.find_queue(address.key, "take from")
@@ -119,7 +128,7 @@ class ConsumerLink(Amqp1Link):
                 "browsing a queue is not supported; receive with a consumer instead"
             )
         self._consumer = consumer = await self.client.endpoints.consume(
-            self.channel, address, attach.name[:200], interest
+            self.channel, address, attach.name[:200], subscription_options
         )
         if consumer.timeout_ms == CONSUMER_TIMEOUT_MS:  # JMS may keep its prefetch for any time.
             consumer.timeout_ms = TTL_MS_MAX
@@ -145,7 +154,7 @@ class ConsumerLink(Amqp1Link):
         return options
 
     def _with_subscription_name(
-        self, interest: SubscriptionOptions, link_name: str, source: Composite
+        self, subscription_options: SubscriptionOptions, link_name: str, source: Composite
     ) -> SubscriptionOptions:
         """Add the subscription's name to the options, if the subscription is durable or shared.
 
@@ -153,11 +162,11 @@ class ConsumerLink(Amqp1Link):
         removed here.
         """
         if not ((is_shared := "shared" in source.capabilities) or source.durable):
-            return interest
+            return subscription_options
         check_name("subscription", name := link_name.partition("|")[0] if is_shared else link_name)
-        scope = "" if "global" in source.capabilities else self.client.container_id
-        return interest._replace(
-            name=name, client_id=scope, is_durable=bool(source.durable), is_shared=is_shared
+        client_id = "" if "global" in source.capabilities else self.client.container_id
+        return subscription_options._replace(
+            name=name, client_id=client_id, is_durable=bool(source.durable), is_shared=is_shared
         )
 
     async def _find_durable_subscription(self, attach: Composite) -> DescribedValue:
@@ -210,7 +219,7 @@ class ConsumerLink(Amqp1Link):
         ]
         self._add_unsent_bytes(-sum(size for _, _, _, size in returned_messages))
         self._settle_in_messaging_core(
-            [number for number, _, _, _ in reversed(returned_messages)], "unseen"
+            [delivery_number for delivery_number, _, _, _ in reversed(returned_messages)], "unseen"
         )
 
     def _add_unsent_bytes(self, size: int) -> None:
@@ -250,10 +259,10 @@ class ConsumerLink(Amqp1Link):
         return encoded_message
 
     def _encode_message(
-        self, number: int, record: Record, failures: int
+        self, delivery_number: int, record: Record, failure_count: int
     ) -> tuple[bytes, int | None]:
-        del number
-        return encode_message(Envelope.from_record(record), record.value, failures)
+        del delivery_number
+        return encode_message(Envelope.from_record(record), record.value, failure_count)
 
     def on_message_sent(self) -> None:
         if self.is_presettled:
@@ -303,9 +312,11 @@ class ConsumerLink(Amqp1Link):
             )
         self._close_channel_if_done()
 
-    def _settle_in_messaging_core(self, numbers: list[int], outcome: SettleOutcome) -> None:
-        if numbers and not self.channel.is_closed:
-            self.channel.settle(numbers, outcome)
+    def _settle_in_messaging_core(
+        self, delivery_numbers: list[int], outcome: SettleOutcome
+    ) -> None:
+        if delivery_numbers and not self.channel.is_closed:
+            self.channel.settle(delivery_numbers, outcome)
 
     def release(self, outcome: SettleOutcome) -> None:
         super().release(outcome)
@@ -357,9 +368,9 @@ class ConsumerLink(Amqp1Link):
         redelivered: bool,
         failures: int,
     ) -> None:
-        for number, record in enumerate(records, first_delivery_number):
+        for delivery_number, record in enumerate(records, first_delivery_number):
             self._add_unsent_bytes(size := WORK_PER_FRAME + record.ByteSize())
-            self._unsent_messages.append((number, record, failures, size))
+            self._unsent_messages.append((delivery_number, record, failures, size))
         consumer.set_paused(is_paused=self._unsent_bytes >= WAITING_BYTES_MAX)
         self.window.schedule_sender(self)
 

@@ -75,14 +75,14 @@ class Amqp1Error(MessagingProtocolError):
         """Convert an error to a new Amqp1Error. The result has no traceback, so it is cheap to keep."""
         if isinstance(error, Amqp1Error):
             return cls(error.code, str(error), error.field)
-        info = error.reason.info
-        is_temporary = info.retriable or info.indefinite
+        reason_info = error.reason.info
+        is_temporary = reason_info.retriable or reason_info.indefinite
         fallback_condition = (
             Amqp1Condition.CONNECTION_FORCED if is_temporary else Amqp1Condition.PRECONDITION_FAILED
         )
         return cls(
             _CONDITION_BY_REASON.get(error.reason)
-            or _CONDITION_BY_STATUS.get(info.code, fallback_condition),
+            or _CONDITION_BY_STATUS.get(reason_info.code, fallback_condition),
             error.message,
         )
 
@@ -100,6 +100,8 @@ def unsupported_error(error_message: str) -> Amqp1Error:
     return Amqp1Error(Amqp1Condition.NOT_IMPLEMENTED, error_message)
 
 
-def limit_exceeded_error(limit: int, things: str) -> Amqp1Error:
-    """Return the error for an exceeded limit. `things` names what the limit counts."""
-    return Amqp1Error(Amqp1Condition.RESOURCE_LIMIT_EXCEEDED, f"the limit is {limit:,} {things}")
+def limit_exceeded_error(limit: int, limited_items: str) -> Amqp1Error:
+    """Return the error for an exceeded limit. `limited_items` names what the limit counts."""
+    return Amqp1Error(
+        Amqp1Condition.RESOURCE_LIMIT_EXCEEDED, f"the limit is {limit:,} {limited_items}"
+    )

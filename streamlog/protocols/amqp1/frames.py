@@ -33,7 +33,7 @@ HEARTBEAT: Final = FRAME_START.pack(8, 2, 0, 0)
 FRAME_BYTES_MIN: Final = 512
 FRAME_BYTES_MAX: Final = 128 << 10
 SERIAL_MASK: Final = (1 << 32) - 1
-"""Delivery ids and counts wrap around at 32 bits."""
+"""The bit mask that makes AMQP 1.0 delivery ids and delivery counts wrap around at 32 bits."""
 
 _TYPE_BY_LETTER: Final[dict[str, type]] = {
     "B": NUMBER_CLASSES["uint8"], "H": NUMBER_CLASSES["uint16"], "I": NUMBER_CLASSES["uint32"], "Q": NUMBER_CLASSES["uint64"],
@@ -104,10 +104,17 @@ class _CompositeLayout:
 
     def __init__(self, code: int, text: str) -> None:
         self.code, (self.kind, *field_specs) = code, text.split()
-        forms_by_name = dict(field_spec.split(":") for field_spec in field_specs)
-        self.fields = [(name, _TYPE_BY_LETTER[form[0]]) for name, form in forms_by_name.items()]
-        self.mandatory_fields = [name for name, form in forms_by_name.items() if "!" in form]
-        default_values = {name: () if form == "Y" else None for name, form in forms_by_name.items()}
+        type_letters_by_field = dict(field_spec.split(":") for field_spec in field_specs)
+        self.fields = [
+            (name, _TYPE_BY_LETTER[type_letters[0]])
+            for name, type_letters in type_letters_by_field.items()
+        ]
+        self.mandatory_fields = [
+            name for name, form in type_letters_by_field.items() if "!" in form
+        ]
+        default_values = {
+            name: () if form == "Y" else None for name, form in type_letters_by_field.items()
+        }
         self.composite_class: type[Composite] = type(
             self.kind, (Composite,), {**default_values, "kind": self.kind}
         )
@@ -184,24 +191,28 @@ def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any
 
 
 def encode_frame_with_all_fields(
-    channel: int, kind: str, payload: bytes = b"", /, **fields: Any
+    channel: int, performative: str, payload: bytes = b"", /, **fields: Any
 ) -> bytes:
     """Encode a frame including its trailing null fields, which some clients require."""
     return encode_frame(
-        channel, kind, payload, **{_LAYOUT_BY_KIND[kind].fields[-1][0]: None} | fields
+        channel,
+        performative,
+        payload,
+        **{_LAYOUT_BY_KIND[performative].fields[-1][0]: None} | fields,
     )
 
 
 def decode_frame(data: bytes) -> tuple[int, Composite | None, bytes]:
     """Return the channel, performative and payload of a whole frame. Raises Amqp1Error."""
-    size, offset, frame_type, channel = FRAME_START.unpack_from(data)
-    if not 8 <= 4 * offset <= size:
+    size, data_offset_words, frame_type, channel = FRAME_START.unpack_from(data)
+    if not 8 <= 4 * data_offset_words <= size:
         raise Amqp1Error(
-            Amqp1Condition.FRAMING_ERROR, f"the data offset {offset} is outside its frame"
+            Amqp1Condition.FRAMING_ERROR,
+            f"the data offset {data_offset_words} is outside its frame",
         )
-    if 4 * offset == size:
+    if 4 * data_offset_words == size:
         return channel, None, b""
-    frame = parse_composite((reader := Amqp1ValueReader(data, 4 * offset)).read_value())
+    frame = parse_composite((reader := Amqp1ValueReader(data, 4 * data_offset_words)).read_value())
     if frame_type != frame.kind.startswith("sasl"):
         raise Amqp1Error(
             Amqp1Condition.FRAMING_ERROR, f"{frame.kind} has the frame type {frame_type}"

@@ -78,7 +78,7 @@ class Amqp1Link(ABC):
         """Handle a flow frame that names this link."""
 
     def release(self, outcome: SettleOutcome) -> None:
-        """End the link at once, and give its unsettled deliveries this outcome."""
+        """End the link at once, and apply `outcome`, such as "requeued", to its unsettled deliveries."""
         del outcome
         self.is_ended = True
 
@@ -115,13 +115,13 @@ class Amqp1Link(ABC):
 
     def _update_credit(self, flow: Composite) -> None:
         if flow.link_credit is not None:
-            under_way = (self._delivery_count - (flow.delivery_count or 0)) & SERIAL_MASK
-            self._credit = max(0, flow.link_credit - under_way)
+            in_flight_count = (self._delivery_count - (flow.delivery_count or 0)) & SERIAL_MASK
+            self._credit = max(0, flow.link_credit - in_flight_count)
 
     def _send_flow(self, *, drain: bool = False) -> None:
-        count = self._delivery_count & SERIAL_MASK
+        delivery_count = self._delivery_count & SERIAL_MASK
         self.window.send_flow(
-            handle=self.handle, delivery_count=count, link_credit=self._credit, drain=drain
+            handle=self.handle, delivery_count=delivery_count, link_credit=self._credit, drain=drain
         )
 
     async def _resolve_address(self, terminus: Composite) -> Address:
@@ -148,8 +148,11 @@ class IncomingLink(Amqp1Link):
         super().__init__(window, handle)
         self._first_transfer: Composite | None = None
         self._rejection_error: Amqp1Error | None = None
-        """Why the pieces of the current message are being discarded."""
-        self._pieces = bytearray()
+        """The error with which the message being received will be rejected, or None.
+
+        While it is set, the message's remaining transfer frames are discarded.
+        """
+        self._partial_message_bytes = bytearray()
         self._settles_first = True
 
     async def handle_attach(self, frame: Composite) -> None:
@@ -182,7 +185,7 @@ class IncomingLink(Amqp1Link):
             self._first_transfer = _without_large_fields(first_transfer)
             if frame.more and not frame.aborted:
                 return
-            payload = bytes(self._pieces)
+            payload = bytes(self._partial_message_bytes)
             self._drop_partial_message()
         self._delivery_count += 1
         self._credit -= 1
@@ -205,10 +208,10 @@ class IncomingLink(Amqp1Link):
             return
         try:
             self.client.held_memory.reserve(len(message_part))
-            self._pieces += message_part
+            self._partial_message_bytes += message_part
         except StreamlogError as error:
             self._rejection_error = Amqp1Error.from_error(error)
-        if len(self._pieces) > self.message_bytes_max:
+        if len(self._partial_message_bytes) > self.message_bytes_max:
             error_message = f"a message may have at most {self.message_bytes_max:,} bytes"
             self._rejection_error = Amqp1Error(Amqp1Condition.MESSAGE_SIZE_EXCEEDED, error_message)
         if self._rejection_error:
@@ -259,13 +262,16 @@ class IncomingLink(Amqp1Link):
         self._drop_partial_message()
 
     def _drop_partial_message(self) -> None:
-        self.client.held_memory.release(len(self._pieces))
+        self.client.held_memory.release(len(self._partial_message_bytes))
         self._first_transfer = None
-        self._pieces = bytearray()
+        self._partial_message_bytes = bytearray()
 
 
 def _without_large_fields(transfer: Composite) -> Composite:
-    """Drop the possibly large fields of a first transfer, which is kept until its message is complete."""
+    """Drop the possibly large fields from the first `transfer` frame of a message, and return the frame.
+
+    That frame is kept in memory until the rest of the message has arrived.
+    """
     txn_id = getattr(transfer.state, "txn_id", None)
     transfer.delivery_tag = None
     transfer.state = None if txn_id is None else Composite(txn_id=txn_id[:32])

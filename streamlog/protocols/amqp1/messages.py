@@ -1,8 +1,9 @@
-"""Converts between an encoded message and the core's envelope.
+"""Converts between an encoded AMQP 1.0 message and the `Envelope` and body that the node stores.
 
 The record's value is the plain text or bytes of the body. The envelope's `protocol_details` has the
-rest of the message, from which AMQP 1.0 consumers get the same bytes again. docs/internals/formats.md
-has that format, and docs/reference/message-properties.md has the mapping for other protocols.
+rest of the message, from which AMQP 1.0 consumers get the same bytes again.
+docs/internals/formats.md has that format, and docs/reference/message-properties.md has the mapping
+for other protocols.
 """
 
 from __future__ import annotations
@@ -167,16 +168,16 @@ def _to_header_name(name: Any) -> str:
 
 
 def _to_header_value(value: Any) -> Any:
-    kind = type(value).__name__
+    type_name = type(value).__name__
     if value is None or type(value) in (str, bool, int, float, bytes):
         return value
     if isinstance(value, float):
-        return Scalar(kind, float(value))
-    if kind == "timestamp" and value >= 0:
-        return Scalar(kind, value // 1_000)
+        return Scalar(type_name, float(value))
+    if type_name == "timestamp" and value >= 0:
+        return Scalar(type_name, value // 1_000)
     if isinstance(value, int) and value < 1 << 63:
         number = int(value)
-        return Scalar(kind, number) if number in INTEGER_RANGES.get(kind, ()) else number
+        return Scalar(type_name, number) if number in INTEGER_RANGES.get(type_name, ()) else number
     return str(value) if isinstance(value, (str, int, UUID)) else encode(value)
 
 
@@ -186,47 +187,61 @@ def _split_off_body(data: bytes, message: MessageSections) -> tuple[bytes, bytes
     The first part is stored as `Envelope.protocol_details`. It has a length in place of each piece of
     content, so that `_rejoin_body` can rebuild the same bytes.
     """
-    pieces = list[Any]()
-    contents = []
+    framing_parts_and_lengths = list[Any]()
+    body_contents = []
     byte_position = message.consumer_sections_start
     prefix = ORIGINAL_PREFIX
     for start, value_start, content_start, end in message.body:
-        if (code := data[value_start]) in STRING_CODES:
+        if (type_code := data[value_start]) in STRING_CODES:
             prefix = TEXT_BODY_PREFIX + ORIGINAL_PREFIX
-        cut_position = (
-            content_start if code in BINARY_CODES or code in STRING_CODES or code == 0x40 else start
+        extracted_content_start = (
+            content_start
+            if type_code in BINARY_CODES or type_code in STRING_CODES or type_code == 0x40
+            else start
         )
-        pieces += data[byte_position:cut_position], end - cut_position
-        contents.append(data[cut_position : (byte_position := end)])
-    return prefix + encode([*pieces, data[byte_position:]]), b"".join(contents)
+        framing_parts_and_lengths += (
+            data[byte_position:extracted_content_start],
+            end - extracted_content_start,
+        )
+        body_contents.append(data[extracted_content_start : (byte_position := end)])
+    return prefix + encode([*framing_parts_and_lengths, data[byte_position:]]), b"".join(
+        body_contents
+    )
 
 
 def _rejoin_body(protocol_details: bytes, body: bytes) -> bytes:
     """Rebuild the encoded message from the two parts that `_split_off_body` made. Raises Amqp1Error."""
-    pieces = Amqp1ValueReader(protocol_details, len(ORIGINAL_PREFIX)).read_value()
+    message_parts = Amqp1ValueReader(protocol_details, len(ORIGINAL_PREFIX)).read_value()
     byte_position = 0
-    for index, piece in enumerate(pieces if isinstance(pieces, list) else [None]):
-        if isinstance(piece, int) and piece >= 0:
-            pieces[index] = body[byte_position : (byte_position := byte_position + piece)]
-        elif not isinstance(piece, bytes):
+    for index, bytes_or_body_length in enumerate(
+        message_parts if isinstance(message_parts, list) else [None]
+    ):
+        if isinstance(bytes_or_body_length, int) and bytes_or_body_length >= 0:
+            message_parts[index] = body[
+                byte_position : (byte_position := byte_position + bytes_or_body_length)
+            ]
+        elif not isinstance(bytes_or_body_length, bytes):
             raise malformed_error("the original is not a list of bytes and lengths")
     if byte_position != len(body):
         raise malformed_error("the original belongs to another value")
-    return b"".join(pieces)
+    return b"".join(message_parts)
 
 
-def encode_message(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, int | None]:
+def encode_message(envelope: Envelope, body: bytes, failure_count: int) -> tuple[bytes, int | None]:
     """Encode a stored message for an AMQP 1.0 consumer, whichever protocol it was published with.
 
     Return the bytes, and the message's absolute expiry time or None.
     """
-    get = envelope.properties.get
+    get_property = envelope.properties.get
     header = _encode_header_section(
-        get("delivery_mode"), get("priority"), get("expiration", ""), failures
+        get_property("delivery_mode"),
+        get_property("priority"),
+        get_property("expiration", ""),
+        failure_count,
     )
-    if (original := restore_original_message(envelope, body)) is None:
+    if (restored_message := restore_original_message(envelope, body)) is None:
         return header + _encode_other_protocol_message(envelope, body), None
-    data, message = original
+    data, message = restored_message
     if envelope.is_dead_letter:
         return header + _encode_dead_letter_metadata(envelope, message) + data[
             message.body_start :
@@ -238,22 +253,28 @@ def restore_original_message(
     envelope: Envelope, body: bytes
 ) -> tuple[bytes, MessageSections] | None:
     """Return a message as its sender encoded it, or None if it came through another protocol."""
-    if (original := envelope.protocol_details.removeprefix(TEXT_BODY_PREFIX)).startswith(
+    if (protocol_details := envelope.protocol_details.removeprefix(TEXT_BODY_PREFIX)).startswith(
         ORIGINAL_PREFIX
     ):
         with suppress(Amqp1Error):  # Any producer can write the original.
-            return (data := _rejoin_body(original, body)), MessageSections(data)
+            return (data := _rejoin_body(protocol_details, body)), MessageSections(data)
     return None
 
 
 @lru_cache(maxsize=256)
 def _encode_header_section(
-    mode: int | None, priority: int | None, expiration: str, failures: int
+    delivery_mode: int | None, priority: int | None, expiration: str, failure_count: int
 ) -> bytes:
-    ttl = int(expiration) if expiration.isdecimal() and 0 < int(expiration) <= SERIAL_MASK else None
+    ttl_ms = (
+        int(expiration) if expiration.isdecimal() and 0 < int(expiration) <= SERIAL_MASK else None
+    )
     return encode(
         build_composite(
-            "header", durable=mode == 2, priority=priority, ttl=ttl, delivery_count=failures
+            "header",
+            durable=delivery_mode == 2,
+            priority=priority,
+            ttl=ttl_ms,
+            delivery_count=failure_count,
         )
     )
 
@@ -290,55 +311,58 @@ def sections_from_envelope(
     application_properties = {
         name: to_property_value(value) for name, value in (envelope.headers or {}).items()
     }
-    fields = {
+    property_fields = {
         field: properties[name]
         for field, name in _TEXT_PROPERTY_NAMES.items()
         if name in properties
     }
-    if "user_id" in fields:
-        fields["user_id"] = fields["user_id"].encode(errors="replace")
-    for name in fields.keys() & {"content_type", "content_encoding"}:  # Symbols are ASCII.
-        fields[name] = fields[name].encode("ascii", "replace").decode()
-    if (text := fields.get("correlation_id")) and (data := to_correlation_data(text)) != to_bytes(
-        text
-    ):
-        fields["correlation_id"] = data
+    if "user_id" in property_fields:
+        property_fields["user_id"] = property_fields["user_id"].encode(errors="replace")
+    for name in property_fields.keys() & {"content_type", "content_encoding"}:  # Symbols are ASCII.
+        property_fields[name] = property_fields[name].encode("ascii", "replace").decode()
+    if (correlation_id := property_fields.get("correlation_id")) and (
+        correlation_data := to_correlation_data(correlation_id)
+    ) != to_bytes(correlation_id):
+        property_fields["correlation_id"] = correlation_data
     if isinstance(application_properties.get(_CORRELATION_ID_HEADER), bytes):
-        fields["correlation_id"] = application_properties.pop(_CORRELATION_ID_HEADER)
+        property_fields["correlation_id"] = application_properties.pop(_CORRELATION_ID_HEADER)
     created_ms = properties.get("created_at_ms") or 1_000 * properties.get("timestamp", 0)
     if 0 < created_ms < 1 << 63:
-        fields["creation_time"] = created_ms
+        property_fields["creation_time"] = created_ms
     if envelope.exchange == TOPIC_EXCHANGE:
-        fields["to"], message_annotations[DESTINATION_TYPE] = envelope.routing_key, to_int8(1)
+        property_fields["to"], message_annotations[DESTINATION_TYPE] = (
+            envelope.routing_key,
+            to_int8(1),
+        )
     if reply_to := properties.get("reply_to"):
-        exchange, key = parse_reply_address(reply_to)
-        fields["reply_to"] = f"topic://{key}" if exchange else key
+        exchange, routing_key = parse_reply_address(reply_to)
+        property_fields["reply_to"] = f"topic://{routing_key}" if exchange else routing_key
         message_annotations[_REPLY_TYPE] = to_int8(bool(exchange))
-    return message_annotations, fields, application_properties
+    return message_annotations, property_fields, application_properties
 
 
 def _encode_other_protocol_message(envelope: Envelope, body: bytes) -> bytes:
-    message_annotations, fields, application_properties = sections_from_envelope(envelope)
-    section = DescribedValue(DATA, body)
-    if envelope.protocol_details.startswith(TEXT_BODY_PREFIX) or fields.get(
+    message_annotations, property_fields, application_properties = sections_from_envelope(envelope)
+    body_section = DescribedValue(DATA, body)
+    if envelope.protocol_details.startswith(TEXT_BODY_PREFIX) or property_fields.get(
         "content_type", ""
     ).startswith("text/"):
         with suppress(UnicodeDecodeError):
-            section = DescribedValue(VALUE, body.decode())
-    return encode_metadata_sections(message_annotations, fields, application_properties) + encode(
-        section
-    )
+            body_section = DescribedValue(VALUE, body.decode())
+    return encode_metadata_sections(
+        message_annotations, property_fields, application_properties
+    ) + encode(body_section)
 
 
 def encode_metadata_sections(
     message_annotations: dict[Any, Any] | None,
-    fields: dict[str, Any],
+    property_fields: dict[str, Any],
     application_properties: dict[str, Any],
 ) -> bytes:
     """Encode the annotations, the properties and the application properties of a message."""
     sections = (
         DescribedValue(ANNOTATIONS, message_annotations),
-        build_composite("properties", **fields),
+        build_composite("properties", **property_fields),
         DescribedValue(APPLICATION_PROPERTIES, application_properties),
     )
     return b"".join([encode(section) for section in sections if section.value])
@@ -350,7 +374,7 @@ def to_property_value(value: Value) -> Any:
         return header_text(value) if isinstance(value, (list, dict)) else value
     if value.kind == "decimal":
         return value.value[1] / 10 ** value.value[0]
-    is_time = value.kind == "timestamp"
+    is_timestamp = value.kind == "timestamp"
     return NUMBER_CLASSES[value.kind](
-        min(1_000 * value.value, (1 << 63) - 1) if is_time else value.value
+        min(1_000 * value.value, (1 << 63) - 1) if is_timestamp else value.value
     )

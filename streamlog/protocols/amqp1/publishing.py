@@ -1,6 +1,6 @@
-"""Provides the link on which a client sends messages.
+"""Implements the AMQP 1.0 link on which a client sends messages to the node.
 
-The links of a session share one channel of the core, which keeps their messages in order.
+The links of a session share one channel in the messaging core, which keeps their messages in order.
 
 Invariant: outside a transaction, a message is accepted only after its destinations have stored it.
 """
@@ -39,20 +39,23 @@ class SessionConfirmListener(NullChannelListener):
 
     def __init__(self) -> None:
         self.unconfirmed: dict[int, tuple[ProducerLink, int | None]] = {}
-        """The link of each message that is not stored yet, and its delivery id if it needs an outcome."""
+        """The link and the delivery id of each message that is not stored yet, by its publish number.
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+        The delivery id is None if the client needs no disposition for that message.
+        """
+
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         accepted_deliveries: list[tuple[tuple[ProducerLink, int], int]] = []
-        for number in numbers:
-            link, delivery_id = self.unconfirmed.pop(number)
+        for publish_number in publish_numbers:
+            link, delivery_id = self.unconfirmed.pop(publish_number)
             if refusal:
                 link.reject(delivery_id, refusal)
             elif delivery_id is not None:
                 # Consecutive ids of a link get the same key, and so share a frame.
                 run_key = link, delivery_id - len(accepted_deliveries)
                 accepted_deliveries.append((run_key, delivery_id))
-        for (link, _), group in groupby(accepted_deliveries, itemgetter(0)):
-            delivery_ids = [accepted_id for _, accepted_id in group]
+        for (link, _), consecutive_deliveries in groupby(accepted_deliveries, itemgetter(0)):
+            delivery_ids = [accepted_id for _, accepted_id in consecutive_deliveries]
             link.send_disposition(delivery_ids[0], delivery_ids[-1], ACCEPTED)
 
 
@@ -94,32 +97,32 @@ class ProducerLink(IncomingLink):
             raise unsupported_error(
                 f"the message format is {transfer.message_format:#x}, but must be 0"
             )
-        endpoints = self.client.endpoints
-        flow = self.client.session.flow
-        if not flow.may_publish:
-            await flow.wait_until_may_publish()
+        implicit_destinations = self.client.endpoints
+        flow_control = self.client.session.flow
+        if not flow_control.may_publish:
+            await flow_control.wait_until_may_publish()
         address, envelope, body = self._parse_message(data)
         is_delayed = "delay_ms" in envelope.properties
-        if not endpoints.is_ready_to_publish(address, is_delayed=is_delayed):
-            await endpoints.prepare(address, is_delayed=is_delayed)
-        endpoints.require_exists(address)
+        if not implicit_destinations.is_ready_to_publish(address, is_delayed=is_delayed):
+            await implicit_destinations.prepare(address, is_delayed=is_delayed)
+        implicit_destinations.require_exists(address)
         delivery_id = None if transfer.settled else transfer.delivery_id
         if (txn_id := getattr(transfer.state, "txn_id", None)) is not None:
-            (work := self._transactions[txn_id]).messages.add_message(envelope, body)
-            work.addresses[address] = None
-            state = build_composite("transactional-state", txn_id=txn_id, outcome=ACCEPTED)
+            (transaction := self._transactions[txn_id]).messages.add_message(envelope, body)
+            transaction.addresses[address] = None
+            delivery_state = build_composite("transactional-state", txn_id=txn_id, outcome=ACCEPTED)
         else:
             may_drop = address.exchange == TOPIC_EXCHANGE or address.is_reply_queue
-            is_taken = self._publisher.publish(envelope, body) or may_drop
+            is_routed_or_droppable = self._publisher.publish(envelope, body) or may_drop
             self._confirms.unconfirmed[self._publisher.published_count] = (
                 self,
-                delivery_id if is_taken else None,
+                delivery_id if is_routed_or_droppable else None,
             )
-            if is_taken:
+            if is_routed_or_droppable:
                 return
-            state = build_composite("released")
+            delivery_state = build_composite("released")
         if delivery_id is not None:
-            self.send_disposition(delivery_id, delivery_id, state)
+            self.send_disposition(delivery_id, delivery_id, delivery_state)
 
     def _parse_message(self, data: bytes) -> tuple[Address, Envelope, bytes]:
         client = self.client

@@ -66,54 +66,65 @@ class MessageSections:
         self.map_sections: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
         self.consumer_sections_start = self.body_start = 0
-        """`consumer_sections_start` is where the sections for consumers begin, and `body_start` is where the body begins."""
+        """The byte positions in the encoded message where two groups of sections begin.
+
+        `consumer_sections_start` is after the header and the delivery annotations, so it marks the first
+        section that is passed on to consumers. `body_start` is where the body begins.
+        """
         self.trailing_annotations_start = 0
-        """Where the delivery annotations begin if they come last, or 0. They stay undecoded then."""
+        """The byte position of the delivery annotations if they are the message's last section, or else 0.
+
+        Delivery annotations in that position are not decoded.
+        """
         reader = Amqp1ValueReader(data)
         previous_code = 0
         metadata_bytes = 0
         while (start := reader.position) < len(data):
             reader.position += 1
             descriptor = None if data[start] else reader.read_value()
-            code = _SECTION_CODES.get(descriptor, 0) if isinstance(descriptor, (int, str)) else 0
-            if may_end_with_annotations and code == DELIVERY_ANNOTATIONS < previous_code:
+            section_code = (
+                _SECTION_CODES.get(descriptor, 0) if isinstance(descriptor, (int, str)) else 0
+            )
+            if may_end_with_annotations and section_code == DELIVERY_ANNOTATIONS < previous_code:
                 self.trailing_annotations_start = start
                 break
-            is_repeated = code == previous_code and code in (DATA, SEQUENCE)
-            if not is_repeated and (code <= previous_code or (self.body and code != FOOTER)):
+            is_repeated = section_code == previous_code and section_code in (DATA, SEQUENCE)
+            if not is_repeated and (
+                section_code <= previous_code or (self.body and section_code != FOOTER)
+            ):
                 raise malformed_error(
                     f"the message's section at byte {start} is unknown or out of order"
                 )
-            if DATA <= (previous_code := code) <= VALUE:
+            if DATA <= (previous_code := section_code) <= VALUE:
                 self.body.append(
                     BodySection(
                         start, value_start := reader.position, reader.skip_value(), reader.position
                     )
                 )
-                if code == DATA and data[value_start] not in BINARY_CODES:
+                if section_code == DATA and data[value_start] not in BINARY_CODES:
                     raise malformed_error("a data section must hold binary data")
                 if len(self.body) > sections_max:
                     raise limit_exceeded_error(sections_max, counted_as)
             else:
-                self._store_section(code, reader.read_value(), reader.position)
+                self._store_section(section_code, reader.read_value(), reader.position)
                 metadata_bytes += reader.position - start
         if metadata_bytes > METADATA_BYTES_MAX:
             raise limit_exceeded_error(
                 METADATA_BYTES_MAX, "bytes of properties and annotations in a message"
             )
 
-    def _store_section(self, code: int, value: Any, end: int) -> None:
-        if code == HEADER:
-            self.header = parse_composite(DescribedValue(code, value))
-        elif code == PROPERTIES:
-            self.properties = parse_composite(DescribedValue(code, value))
+    def _store_section(self, section_code: int, value: Any, section_end: int) -> None:
+        if section_code == HEADER:
+            self.header = parse_composite(DescribedValue(section_code, value))
+        elif section_code == PROPERTIES:
+            self.properties = parse_composite(DescribedValue(section_code, value))
         elif value is None or isinstance(value, dict):
-            self.map_sections[code] = value or {}
+            self.map_sections[section_code] = value or {}
         else:
             raise malformed_error(
-                f"the section {_SECTION_NAMES[code - HEADER]} does not hold a map"
+                f"the section {_SECTION_NAMES[section_code - HEADER]} does not hold a map"
             )
-        if code <= DELIVERY_ANNOTATIONS:
-            self.consumer_sections_start = end
-        if code < DATA:
-            self.body_start = end
+        if section_code <= DELIVERY_ANNOTATIONS:
+            self.consumer_sections_start = section_end
+        if section_code < DATA:
+            self.body_start = section_end

@@ -1,7 +1,7 @@
-"""Handles the frames of one session, and passes those of a link on to that link.
+"""Handles the frames of one AMQP 1.0 session, and passes the frames for a link on to that link.
 
-Invariant: a detach, an end, a close and a disposition that awaits the node's settlement are answered
-only after the earlier messages are stored and the earlier outcomes are committed.
+Invariant: a detach, an end, a close and a disposition that awaits the node's settlement are
+answered only after the earlier messages are stored and the earlier outcomes are committed.
 """
 
 from __future__ import annotations
@@ -58,7 +58,10 @@ class AmqpSession:
         self._unsettled_deliveries: dict[int, UnsettledDelivery] = {}
         self._links_with_uncommitted_outcomes: dict[ConsumerLink, None] = {}
         self.unanswered_dispositions: list[Composite] = []
-        """The client's unsettled dispositions. The node answers them once they are committed."""
+        """The `disposition` frames that the client sent unsettled, and that the node has not answered yet.
+
+        The node settles them once their outcomes, such as acknowledgements, are committed.
+        """
         self._window.send_frame(
             "begin",
             remote_channel=channel,
@@ -181,23 +184,25 @@ class AmqpSession:
     ) -> list[UnsettledDelivery]:
         """Remove and return the unsettled deliveries with ids from `first_delivery_id` to `last_delivery_id`, inclusive."""
         deliveries_by_id = self._unsettled_deliveries
-        span = (last_delivery_id - first_delivery_id) & SERIAL_MASK
-        if span > SERIAL_MASK // 2:
+        delivery_id_distance = (last_delivery_id - first_delivery_id) & SERIAL_MASK
+        if delivery_id_distance > SERIAL_MASK // 2:
             raise Amqp1Error(
                 Amqp1Condition.INVALID_FIELD,
                 f"a disposition runs backward from {first_delivery_id} to {last_delivery_id}",
             )
-        self._client.work_since_yield += min(span, len(deliveries_by_id))
-        if span < len(deliveries_by_id):
+        self._client.work_since_yield += min(delivery_id_distance, len(deliveries_by_id))
+        if delivery_id_distance < len(deliveries_by_id):
             delivery_ids = [
                 delivery_id & SERIAL_MASK
-                for delivery_id in range(first_delivery_id, first_delivery_id + span + 1)
+                for delivery_id in range(
+                    first_delivery_id, first_delivery_id + delivery_id_distance + 1
+                )
             ]
         else:
             delivery_ids = [
                 delivery_id
                 for delivery_id in deliveries_by_id
-                if (delivery_id - first_delivery_id) & SERIAL_MASK <= span
+                if (delivery_id - first_delivery_id) & SERIAL_MASK <= delivery_id_distance
             ]
         return [
             deliveries_by_id.pop(delivery_id)

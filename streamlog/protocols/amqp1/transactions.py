@@ -71,7 +71,7 @@ class Amqp1Transaction:
             ]
         try:
             self._check_may_commit()
-            is_covered = await self.messages.commit_with_acks(acks_by_channel)
+            are_acks_in_transaction = await self.messages.commit_with_acks(acks_by_channel)
         except PartlyStored as error:  # A rejection would claim a rollback.
             raise Amqp1Error(Amqp1Condition.CONNECTION_FORCED, error.message) from None
         except REFUSAL_ERRORS as error:
@@ -88,7 +88,7 @@ class Amqp1Transaction:
                 link.window.send_frame(
                     "disposition", is_receiver=False, first=delivery.delivery_id, settled=True
                 )
-        if is_covered and all(outcome == "acknowledged" for _, outcome, _ in outcomes):
+        if are_acks_in_transaction and all(outcome == "acknowledged" for _, outcome, _ in outcomes):
             return
         try:
             for channel in acks_by_channel:
@@ -170,25 +170,25 @@ class CoordinatorLink(IncomingLink):
         if transfer.settled or not (body := MessageSections(data).body):
             raise malformed_error("a message for the coordinator must be unsettled and have a body")
         command = parse_composite(Amqp1ValueReader(data, body[0].value_at).read_value())
-        state = ACCEPTED
+        delivery_state = ACCEPTED
         if command.kind == "declare":
-            state = build_composite("declared", txn_id=self._declare_transaction(command))
+            delivery_state = build_composite("declared", txn_id=self._declare_transaction(command))
         elif command.kind == "discharge":
-            work = self._link_transactions[command.txn_id]
+            transaction = self._link_transactions[command.txn_id]
             del (
                 self._link_transactions[command.txn_id],
                 self._connection_transactions[command.txn_id],
             )
             try:
                 if not command.fail:
-                    await work.commit()
+                    await transaction.commit()
             finally:
-                work.roll_back()
+                transaction.roll_back()
         else:
             raise malformed_error(
                 f"the coordinator takes declare and discharge, but not {command.kind}"
             )
-        self.send_disposition(transfer.delivery_id, transfer.delivery_id, state)
+        self.send_disposition(transfer.delivery_id, transfer.delivery_id, delivery_state)
 
     def _declare_transaction(self, command: Composite) -> bytes:
         if command.global_id is not None:

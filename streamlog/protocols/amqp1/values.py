@@ -110,17 +110,19 @@ class Amqp1ValueReader:
         self.position += 1
         return self._skip_content(int.from_bytes(self._data[self.position - 1 : self.position]))
 
-    def _skip_content(self, code: int) -> int:
+    def _skip_content(self, type_code: int) -> int:
         """Move past a value whose type code has been read, and return where its content begins."""
-        start = self.position
-        if code >= 0xA0:
-            start += 4 if code & 0x10 else 1
-            self.position = start + int.from_bytes(self._data[self.position : start])
-        elif code >= 0x50:
-            self.position += 1 << (code >> 4) - 5
-        if self.position > len(self._data) or code < 0x40:
-            raise malformed_error(f"a value with the code {code:#04x} is cut off or unknown")
-        return start
+        content_start = self.position
+        if type_code >= 0xA0:
+            content_start += 4 if type_code & 0x10 else 1
+            self.position = content_start + int.from_bytes(
+                self._data[self.position : content_start]
+            )
+        elif type_code >= 0x50:
+            self.position += 1 << (type_code >> 4) - 5
+        if self.position > len(self._data) or type_code < 0x40:
+            raise malformed_error(f"a value with the code {type_code:#04x} is cut off or unknown")
+        return content_start
 
     def _count_elements(self, count: int, depth: int) -> None:
         """Count decoded elements against the limits on their number and depth. Raises Amqp1Error."""
@@ -131,33 +133,35 @@ class Amqp1ValueReader:
             )
             raise malformed_error(f"a value has {problem}")
 
-    def _decode_value(self, depth: int, code: int | None = None) -> Any:
-        if code is None:
-            code = self._data[self.position]
+    def _decode_value(self, depth: int, type_code: int | None = None) -> Any:
+        if type_code is None:
+            type_code = self._data[self.position]
             self.position += 1
-        if code in _CONSTANTS:
-            return _CONSTANTS[code]
-        if code in _UNPACKER_BY_CODE:
-            kind, unpack, size = _UNPACKER_BY_CODE[code]
+        if type_code in _CONSTANTS:
+            return _CONSTANTS[type_code]
+        if type_code in _UNPACKER_BY_CODE:
+            number_class, unpack, size = _UNPACKER_BY_CODE[type_code]
             self.position += size
-            return kind(unpack(self._data, self.position - size)[0])
-        if not code:
+            return number_class(unpack(self._data, self.position - size)[0])
+        if not type_code:
             self._count_elements(1, depth)
             return DescribedValue(self._decode_value(depth + 1), self._decode_value(depth + 1))
-        if code in _COMPOUND_CODES:
-            return self._decode_compound(code, depth)
-        content = self._data[self._skip_content(code) : self.position]
-        return content.decode() if code in STRING_CODES else _decode_primitive(code, content)
+        if type_code in _COMPOUND_CODES:
+            return self._decode_compound(type_code, depth)
+        content = self._data[self._skip_content(type_code) : self.position]
+        return (
+            content.decode() if type_code in STRING_CODES else _decode_primitive(type_code, content)
+        )
 
-    def _decode_compound(self, code: int, depth: int) -> Any:
+    def _decode_compound(self, type_code: int, depth: int) -> Any:
         data = self._data
         size_position = self.position
-        content_start = self._skip_content(code)
+        content_start = self._skip_content(type_code)
         end = self.position
         self.position = 2 * content_start - size_position
         self._count_elements(count := int.from_bytes(data[content_start : self.position]), depth)
         element_code = None
-        if code in _ARRAY_CODES and (count or self.position < end):
+        if type_code in _ARRAY_CODES and (count or self.position < end):
             if not data[self.position]:
                 self.position += 1
                 self._decode_value(depth + 1)
@@ -168,9 +172,9 @@ class Amqp1ValueReader:
             raise malformed_error(
                 "the size of a list, a map or an array does not match its elements"
             )
-        if code in _ARRAY_CODES:
-            return Array(elements, bytes([code]) + data[size_position:end])
-        return _items_to_map(elements) if code in _MAP_CODES else elements
+        if type_code in _ARRAY_CODES:
+            return Array(elements, bytes([type_code]) + data[size_position:end])
+        return _items_to_map(elements) if type_code in _MAP_CODES else elements
 
 
 def _items_to_map(keys_and_values: list[Any]) -> dict[Any, Any]:
@@ -227,9 +231,11 @@ def encode(value: Any) -> bytes:
             ]
             encoded_value = _encode_compound(0xC1, 2 * len(value), b"".join(encoded_entries))
         case DescribedValue(descriptor, described_value):
-            is_small = isinstance(descriptor, int) and 0 <= descriptor < 256
+            is_one_byte_descriptor = isinstance(descriptor, int) and 0 <= descriptor < 256
             encoded_value = (
-                bytes([0, 0x53, descriptor]) if is_small else b"\0" + encode(descriptor)
+                bytes([0, 0x53, descriptor])
+                if is_one_byte_descriptor
+                else b"\0" + encode(descriptor)
             ) + encode(described_value)
         case _:
             encoded_value = b"\x98" + value.bytes if isinstance(value, UUID) else value.data

@@ -1,4 +1,6 @@
-"""Writes the frames of one session, and holds its messages back while the client's window is closed.
+"""Writes the frames of one AMQP 1.0 session, within the client's flow control window.
+
+Messages are held back while the client's incoming window is zero.
 
 Invariant: the transfers of one message are never mixed with those of another in the same session.
 """
@@ -21,7 +23,10 @@ from streamlog.protocols.messaging.resources import ConnectionMemory
 WINDOW_FRAMES: Final = (1 << 31) - 1
 """The size of the node's session window, which never closes. To slow a client, the node stops reading."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each frame counts as WORK_PER_FRAME more."""
+"""How many bytes an AMQP 1.0 connection handles before it yields to the event loop.
+
+Each frame counts as its size plus WORK_PER_FRAME.
+"""
 WORK_PER_FRAME: Final = 256
 _TRANSFER_HEAD: Final = Struct(">IHH7sIBI2sIBBB")
 """The layout of a transfer frame up to its payload. Its delivery tag is the delivery id."""
@@ -37,7 +42,10 @@ class Amqp1ConnectionContext:
 
     session: MessagingSession = field(init=False)
     endpoints: ImplicitDestinations = field(init=False)
-    """`session` and `endpoints` are set at the login. No link that uses them may exist before then."""
+    """The connection's session in the messaging core, and the queues and topics that its links address.
+
+    `session` and `endpoints` are set at the login. No link that uses them may exist before then.
+    """
     output: ConnectionOutput
     held_memory: ConnectionMemory
     user: str
@@ -45,11 +53,17 @@ class Amqp1ConnectionContext:
     frame_bytes_max: int
     end_connection: Callable[[Amqp1Error], None]
     count_refusal: Callable[[str], None]
-    """Counts a refusal for the metrics, by the name of its condition."""
+    """A callback that counts, for the metrics, an error that was sent to the client.
+
+    Its argument is the name of the AMQP error condition.
+    """
     encode_frame: Callable[..., bytes]
     link_count: int = 0
     work_since_yield: int = 0
-    """The work that the client's frames have caused since the connection last yielded."""
+    """The cost of the client's frames since the connection last yielded to the event loop.
+
+    It is counted in bytes, with WORK_PER_FRAME added for each frame.
+    """
 
     async def yield_to_event_loop_if_due(self, size: int) -> None:
         """Count a processed message's bytes, and let other tasks run every WORK_PER_TURN bytes."""
@@ -65,7 +79,10 @@ class SendingLink(Protocol):
     handle: int
     is_presettled: bool
     tag: bytes | None
-    """The tag of the message that was taken last, or None to use its delivery id."""
+    """The AMQP delivery tag of the message that `take_next_message` returned last.
+
+    With None, the message's delivery id is used as its tag.
+    """
 
     def take_next_message(self, delivery_id: int) -> bytes | None:
         """Remove and return the next encoded message for the client, or None if there is none.
@@ -90,7 +107,7 @@ class SessionWindow:
         self._remote_incoming_window = begin.incoming_window
         self._next_outgoing_id = self._delivery_id = self._reserved_memory_bytes = 0
         self.waiting_bytes = 0
-        """The size of the messages that wait in the session's links."""
+        """The total bytes of the messages that wait in this session's links to be sent to the client."""
         self._ready_senders: dict[SendingLink, None] = {}
         self.current_sender: SendingLink | None = None
         """The link whose message is partly written."""
@@ -122,8 +139,10 @@ class SessionWindow:
 
     def handle_flow(self, flow: Composite) -> None:
         """Apply the incoming window from a flow frame of the client, and resume writing."""
-        under_way = (self._next_outgoing_id - (flow.next_incoming_id or 0)) & SERIAL_MASK
-        self._remote_incoming_window = max(0, flow.incoming_window - under_way)
+        in_flight_transfer_count = (
+            self._next_outgoing_id - (flow.next_incoming_id or 0)
+        ) & SERIAL_MASK
+        self._remote_incoming_window = max(0, flow.incoming_window - in_flight_transfer_count)
         self._schedule_write()
 
     def schedule_sender(self, sender: SendingLink) -> None:
@@ -148,20 +167,20 @@ class SessionWindow:
 
     def _write_transfers(self) -> None:
         self._is_write_scheduled = False
-        work = 0
+        work_bytes = 0
         while self._ready_senders and self._remote_incoming_window:
-            if work >= WORK_PER_TURN:
+            if work_bytes >= WORK_PER_TURN:
                 self._schedule_write()
                 break
             if self.current_sender is None:
                 del self._ready_senders[sender := next(iter(self._ready_senders))]
                 if (message := sender.take_next_message(self._delivery_id)) is None:
-                    work += WORK_PER_FRAME
+                    work_bytes += WORK_PER_FRAME
                     continue
                 self.current_sender = sender
                 self._current_message = message
                 self._ready_senders[sender] = None
-            work += WORK_PER_FRAME + self._write_transfer(self.current_sender)
+            work_bytes += WORK_PER_FRAME + self._write_transfer(self.current_sender)
         self._update_memory_reservation()
 
     def _write_transfer(self, sender: SendingLink) -> int:

@@ -65,24 +65,33 @@ class KafkaRequest(Generic[MessageT]):
     body: MessageT
     version: int
     call: IncomingCall
-    """The call, with the connection's user and the permit for this API's rule."""
+    """The request's caller: the connection's user, and a permit that checks that user's permissions.
+
+    The permit applies the access rule of this request's API.
+    """
     client_software: str
     """The name that the client library reported, or an empty string."""
     redirects: ReaderRedirects
     """The connection's record of the Fetch requests that were redirected to followers."""
     share_consumer: ShareConsumer
-    """The connection's share consumer, for the APIs of share groups."""
+    """Identifies the share group consumer (KIP-932) on this connection, for the APIs of share groups."""
     reset_audit: OffsetResetAudit
-    """The connection's audit of offset resets, for OffsetCommit."""
+    """Writes offset resets that arrive in this connection's OffsetCommit requests to the audit log."""
     _native_methods: Mapping[str, tuple[str, UnaryHandler]]
     quota_error: StreamlogError | None = None
-    """For Produce: the reason why none of its batches may be stored."""
+    """For a Produce request that exceeds the user's quota, the error that refuses all of its batches.
+
+    It is None otherwise.
+    """
     record_bytes_max: int | None = None
     """For Fetch and ShareFetch: the most record bytes that the quota allows. With 0, send no records."""
     connected_ms: float = 0.0
     """The monotonic time at which the connection was opened."""
     pause_ms: int = 0
-    """How long the client should pause, because a quota refused one of the native calls."""
+    """How long the client should pause, because a quota refused a `call_native` for this request.
+
+    It is reported in the response's `throttle_time_ms`.
+    """
 
     async def call_native(
         self, method: str, request: Protobuf, response_type: type[ProtobufT]
@@ -93,13 +102,15 @@ class KafkaRequest(Generic[MessageT]):
         """
         path, handler = self._native_methods[method]
         try:
-            data = await handler(replace(self.call, method=path), request.SerializeToString())
+            serialized_response = await handler(
+                replace(self.call, method=path), request.SerializeToString()
+            )
         except CallFailed as failure:
             refusal = decode_remote_error(failure)
             if refusal is not None and refusal.reason is Reason.QUOTA_EXCEEDED:
                 self.pause_ms = refusal.retry_after_ms or 0
             raise refusal or failure from None
-        return response_type.FromString(data)
+        return response_type.FromString(serialized_response)
 
 
 class DeferredResponse(ABC):

@@ -10,7 +10,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model.access.entries import ANY, OPERATIONS_BY_RESOURCE_TYPE, Operation, ResourceType
 
 DESCRIBE_CONFIGS: Final = 10
-"""The number of a Kafka operation that is part of DESCRIBE here."""
+"""Kafka's code for the ACL operation DESCRIBE_CONFIGS, which streamlog treats as part of DESCRIBE."""
 
 
 def authorized_operations(
@@ -30,7 +30,7 @@ def authorized_operations(
             for operation in allowed_operations
             if policy.decide(principals, operation, resource_type, name).allowed
         ]
-    bits = sum(1 << operation for operation in allowed_operations)
+    operation_bits = sum(1 << operation for operation in allowed_operations)
     if Operation.DESCRIBE in allowed_operations:
-        bits |= 1 << DESCRIBE_CONFIGS
-    return bits
+        operation_bits |= 1 << DESCRIBE_CONFIGS
+    return operation_bits

@@ -98,19 +98,23 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     STRING_BYTES_MAX, because an error message may quote a string that is already that long.
     """
     parts = [header]
-    kind: type = type(message)
-    _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, message)
+    message_class: type = type(message)
+    _structure_codec(message_class, version, version in message.FLEXIBLE).write(
+        parts.append, message
+    )
     return b"".join(parts)
 
 
-def encode_array_element(element: object, message: type[Message], version: int) -> bytes:
-    """Encode one element of an array field ahead of time, for a message of the class `message`.
+def encode_array_element(element: object, message_class: type[Message], version: int) -> bytes:
+    """Encode one element of an array field ahead of time, for a message of the class `message_class`.
 
     The returned bytes may be put into that array in place of the element.
     """
     parts: list[bytes] = []
-    kind: type = type(element)
-    _structure_codec(kind, version, version in message.FLEXIBLE).write(parts.append, element)
+    element_class: type = type(element)
+    _structure_codec(element_class, version, version in message_class.FLEXIBLE).write(
+        parts.append, element
+    )
     return b"".join(parts)
 
 
@@ -129,11 +133,11 @@ class KafkaMessageReader:
         self.position = at
         self.element_count = 0
 
-    def read_message(self, kind: type[MessageT], version: int) -> MessageT:
-        structure: type = kind
-        message: MessageT = _structure_codec(structure, version, version in kind.FLEXIBLE).read(
-            self
-        )
+    def read_message(self, message_class: type[MessageT], version: int) -> MessageT:
+        structure_class: type = message_class
+        message: MessageT = _structure_codec(
+            structure_class, version, version in message_class.FLEXIBLE
+        ).read(self)
         return message
 
     def read_bytes(self, size: int) -> bytes:
@@ -203,12 +207,14 @@ class _Codec(NamedTuple):
 
 
 @cache
-def _structure_codec(kind: type, version: int, flexible: bool) -> _Codec:
+def _structure_codec(structure_class: type, version: int, flexible: bool) -> _Codec:
     """Build the codec of a message or structure class for one version. The result is cached."""
     ordered_fields = [
-        message_field for message_field in fields(kind) if not message_field.metadata["after"]
+        message_field
+        for message_field in fields(structure_class)
+        if not message_field.metadata["after"]
     ]
-    for message_field in fields(kind):
+    for message_field in fields(structure_class):
         if previous_name := message_field.metadata["after"]:
             ordered_fields.insert(
                 [placed_field.name for placed_field in ordered_fields].index(previous_name) + 1,
@@ -228,27 +234,44 @@ def _structure_codec(kind: type, version: int, flexible: bool) -> _Codec:
         message_field for message_field in present_fields if message_field not in tagged_fields
     ]
     # Consecutive fields of fixed size are one step, with one `struct` call.
-    reads: list[tuple[Any, struct.Struct | None, Any]] = []
-    writes: list[tuple[Callable[[object], Any], struct.Struct | None, Any]] = []
-    for is_fixed, run in groupby(
+    read_steps: list[tuple[Any, struct.Struct | None, Any]] = []
+    write_steps: list[tuple[Callable[[object], Any], struct.Struct | None, Any]] = []
+    for is_fixed, consecutive_fields in groupby(
         present_fields, lambda message_field: _has_fixed_size(message_field.metadata["kind"])
     ):
         if is_fixed:
-            kinds = {message_field.name: message_field.metadata["kind"] for message_field in run}
-            form = struct.Struct(
-                ">" + "".join(_STRUCT_FORMATS[field_kind] for field_kind in kinds.values())
+            wire_types_by_field = {
+                message_field.name: message_field.metadata["kind"]
+                for message_field in consecutive_fields
+            }
+            fixed_fields_struct = struct.Struct(
+                ">"
+                + "".join(_STRUCT_FORMATS[wire_type] for wire_type in wire_types_by_field.values())
             )
-            reads.append((tuple(kinds), form, None))
-            writes.append((attrgetter(*kinds), form, len(kinds) > 1))
+            read_steps.append((tuple(wire_types_by_field), fixed_fields_struct, None))
+            write_steps.append(
+                (
+                    attrgetter(*wire_types_by_field),
+                    fixed_fields_struct,
+                    len(wire_types_by_field) > 1,
+                )
+            )
             continue
-        for message_field in run:
-            spec = message_field.metadata
-            codec = _field_codec(spec["kind"], version, flexible, version >= spec["null_since"])
-            reads.append((message_field.name, None, codec.read))
-            writes.append((attrgetter(message_field.name), None, codec.write))
+        for message_field in consecutive_fields:
+            field_metadata = message_field.metadata
+            codec = _field_codec(
+                field_metadata["kind"], version, flexible, version >= field_metadata["null_since"]
+            )
+            read_steps.append((message_field.name, None, codec.read))
+            write_steps.append((attrgetter(message_field.name), None, codec.write))
     if not tagged_fields:
-        return _Codec(_structure_reader(kind, reads, flexible), _structure_writer(writes, flexible))
-    untagged_codec = _Codec(_structure_reader(kind, reads, False), _structure_writer(writes, False))
+        return _Codec(
+            _structure_reader(structure_class, read_steps, flexible),
+            _structure_writer(write_steps, flexible),
+        )
+    untagged_codec = _Codec(
+        _structure_reader(structure_class, read_steps, False), _structure_writer(write_steps, False)
+    )
     return _with_tagged_fields(untagged_codec, tagged_fields, version)
 
 
@@ -279,43 +302,47 @@ def _with_tagged_fields(
 
     def write(put: _WriteBytes, value: object) -> None:
         untagged_codec.write(put, value)
-        sections = []
+        encoded_tagged_fields = []
         for tag, (tagged_field, codec) in fields_by_tag.items():
             if (field_value := getattr(value, tagged_field.name)) != tagged_field.default:
                 parts: list[bytes] = []
                 codec.write(parts.append, field_value)
-                sections.append(varint(tag) + varint(sum(map(len, parts))) + b"".join(parts))
-        put(varint(len(sections)) + b"".join(sections))
+                encoded_tagged_fields.append(
+                    varint(tag) + varint(sum(map(len, parts))) + b"".join(parts)
+                )
+        put(varint(len(encoded_tagged_fields)) + b"".join(encoded_tagged_fields))
 
     return _Codec(read, write)
 
 
-def _has_fixed_size(kind: object) -> bool:
-    return isinstance(kind, str) and kind in _STRUCT_FORMATS
+def _has_fixed_size(wire_type: object) -> bool:
+    return isinstance(wire_type, str) and wire_type in _STRUCT_FORMATS
 
 
 def _structure_reader(
-    kind: type, steps: list[tuple[Any, struct.Struct | None, Any]], flexible: bool
+    structure_class: type, steps: list[tuple[Any, struct.Struct | None, Any]], flexible: bool
 ) -> Callable[[KafkaMessageReader], Any]:
-    """Return a function that decodes an instance of the dataclass `kind` by running `steps` in order.
+    """Return a function that decodes an instance of the dataclass `structure_class` by running `steps` in order.
 
     A step reads either one variable-size field, as (name, None, reader), or several fixed-size fields
     at once, as (names, struct, None).
     """
 
     def read(reader: KafkaMessageReader) -> object:
-        value = kind()
+        value = structure_class()
         data = reader.data
-        for names, form, read_field in steps:
-            if form is None:
-                setattr(value, names, read_field(reader))
+        for field_name_or_names, fixed_fields_struct, read_field in steps:
+            if fixed_fields_struct is None:
+                setattr(value, field_name_or_names, read_field(reader))
                 continue
             byte_position = reader.position
-            reader.position = byte_position + form.size
+            reader.position = byte_position + fixed_fields_struct.size
             if reader.position > len(data):
-                raise reader.truncated_data_error(form.size)
-            for index, number in enumerate(form.unpack_from(data, byte_position)):
-                setattr(value, names[index], number)
+                raise reader.truncated_data_error(fixed_fields_struct.size)
+            for index, field_value in enumerate(
+                fixed_fields_struct.unpack_from(data, byte_position)
+            ):
+                setattr(value, field_name_or_names[index], field_value)
         if flexible:
             reader.skip_tagged_fields()
         return value
@@ -336,35 +363,41 @@ def _structure_writer(
         if type(value) is bytes:
             put(value)
             return
-        for get, form, writer_or_is_tuple in steps:
-            if form is None:
-                writer_or_is_tuple(put, get(value))
+        for get_field_values, fixed_fields_struct, writer_or_is_tuple in steps:
+            if fixed_fields_struct is None:
+                writer_or_is_tuple(put, get_field_values(value))
             else:
-                put(form.pack(*get(value)) if writer_or_is_tuple else form.pack(get(value)))
+                put(
+                    fixed_fields_struct.pack(*get_field_values(value))
+                    if writer_or_is_tuple
+                    else fixed_fields_struct.pack(get_field_values(value))
+                )
         if flexible:
             put(b"\0")
 
     return write
 
 
-def _field_codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
-    if isinstance(kind, type):
-        structure = _structure_codec(kind, version, flexible)
-        return _nullable_codec(structure) if nullable else structure
-    if not _has_fixed_size(kind):
-        element_codec = _field_codec(kind[0], version, flexible) if isinstance(kind, list) else None
-        return _length_prefixed_codec(kind == "string", element_codec, flexible, nullable)
-    form = struct.Struct(">" + _STRUCT_FORMATS[kind])
-    pack = form.pack
-    unpack = form.unpack
-    size = form.size
+def _field_codec(wire_type: Any, version: int, flexible: bool, nullable: bool = False) -> _Codec:
+    if isinstance(wire_type, type):
+        structure_codec = _structure_codec(wire_type, version, flexible)
+        return _nullable_codec(structure_codec) if nullable else structure_codec
+    if not _has_fixed_size(wire_type):
+        element_codec = (
+            _field_codec(wire_type[0], version, flexible) if isinstance(wire_type, list) else None
+        )
+        return _length_prefixed_codec(wire_type == "string", element_codec, flexible, nullable)
+    value_struct = struct.Struct(">" + _STRUCT_FORMATS[wire_type])
+    pack = value_struct.pack
+    unpack = value_struct.unpack
+    size = value_struct.size
     return _Codec(
         lambda reader: unpack(reader.read_bytes(size))[0], lambda put, value: put(pack(value))
     )
 
 
-def _nullable_codec(structure: _Codec) -> _Codec:
-    read_structure, write_structure = structure
+def _nullable_codec(structure_codec: _Codec) -> _Codec:
+    read_structure, write_structure = structure_codec
 
     def write(put: _WriteBytes, value: object) -> None:
         put(b"\xff" if value is None else b"\1")

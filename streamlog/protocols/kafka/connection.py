@@ -42,10 +42,16 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 SERVICE: Final = "Kafka"
 SMALL_FRAME_BYTES: Final = 64 << 10
-"""The largest frame of a login. Frames up to this size never wait for the node's budgets."""
+"""The size up to which a Kafka request or response does not count against the node's memory budgets.
+
+It is also the size limit for the requests that a client may send before it has logged in.
+"""
 OPEN_REQUESTS_MAX: Final = 128
 ELEMENT_BYTES: Final = 200
-"""The estimated memory for one decoded element and its part of the response."""
+"""The estimated memory for one decoded array element of a request, such as a topic or a partition.
+
+It includes that element's part of the response.
+"""
 ELEMENTS_PER_TURN: Final = 64
 """Produce requests yield to the event loop after this many topics and partitions."""
 IDLE_TIMEOUT_MS: Final = 600_000
@@ -57,7 +63,10 @@ _OTHER_PROTOCOLS: Final = {
     int.from_bytes(b"PR"): "gRPC",
     int.from_bytes(b"GE"): "HTTP",
 }
-"""Other protocols by their first two bytes, with which no allowed frame length begins."""
+"""The names of protocols that a client may speak by mistake, keyed by their first two bytes.
+
+No allowed length of a Kafka frame begins with those bytes.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,14 +79,21 @@ class KafkaNodeState:
     """The path and the access-checked handler of each native unary method."""
     count_call: Callable[[str], CountedCall]
     request_budget: ByteBudget
-    """The memory budget for large requests, held from before a frame is read until the next read.
+    """Limits the memory that large Kafka requests use on this node.
 
-    After that, the data plane's budget covers a Produce request.
+    A connection reserves a request's size before it reads the frame, and releases it when the handler
+    returns. After that, the data plane's budget covers a Produce request.
     """
     response_budget: ByteBudget
-    """The memory budget for unread responses. No Fetch starts while it is overdrawn."""
+    """Limits the memory for large responses that clients have not read yet.
+
+    No Fetch request starts while the limit is exceeded.
+    """
     read_ahead_bytes: Counter[str] = field(default_factory=Counter)
-    """The bytes that each user's throttled connections have read ahead."""
+    """The bytes of later requests that throttled connections have already buffered, by user.
+
+    A throttled connection reads ahead to notice heartbeats that wait behind the throttled request.
+    """
 
 
 @dataclass(slots=True)
@@ -140,8 +156,11 @@ class KafkaServerConnection:
         """
         try:
             async with self._cancel_scope:
-                while (start := await self._frames.next_frame()) is not None:
-                    await self._serve_request(start[0], self._handshake.api_key_of(start[1]))
+                while (frame_size_and_prefix := await self._frames.next_frame()) is not None:
+                    await self._serve_request(
+                        frame_size_and_prefix[0],
+                        self._handshake.api_key_of(frame_size_and_prefix[1]),
+                    )
                     if not self._user and self.session.user:
                         self._enforce_user_connection_limit(self.session.user)
         except Exception as error:
@@ -191,9 +210,9 @@ class KafkaServerConnection:
         if not self._stream.claim(user):
             raise CloseConnection(f"{user} has used up its share of open.connections")
 
-    async def _serve_request(self, size: int, api_key: int) -> None:
+    async def _serve_request(self, frame_size: int, api_key: int) -> None:
         """Read and handle one request, and return when the next one may be read."""
-        admitted_request = await self._check_request_before_reading(size, api_key)
+        admitted_request = await self._check_request_before_reading(frame_size, api_key)
         api = admitted_request.api
         quota_kind = admitted_request.rule.quota_kind
         throttle = admitted_request.throttle
@@ -202,17 +221,19 @@ class KafkaServerConnection:
         if is_produce:
             if throttle is not None:
                 self._is_handling_request = True
-                admitted_request.quota_error = await throttle.admit_produce(size)
+                admitted_request.quota_error = await throttle.admit_produce(frame_size)
                 self._is_handling_request = False
-            cost = max(size, self._inflight_bytes_max // OPEN_REQUESTS_MAX)
+            inflight_cost_bytes = max(frame_size, self._inflight_bytes_max // OPEN_REQUESTS_MAX)
         # Any request but Produce runs alone, and so does one that exceeds the limit.
-        allowed_bytes = max(self._inflight_bytes_max - cost, 0) if is_produce else 0
-        while self._produce_requests.size_bytes > allowed_bytes:
+        earlier_requests_bytes_max = (
+            max(self._inflight_bytes_max - inflight_cost_bytes, 0) if is_produce else 0
+        )
+        while self._produce_requests.size_bytes > earlier_requests_bytes_max:
             await self._produce_requests.answered_wakeup.wait()
         if quota_kind is QuotaKind.FETCH:
             await self._node_state.response_budget.take(0, self._user)
-        if size > SMALL_FRAME_BYTES:
-            await request_budget.take(size, self._user)
+        if frame_size > SMALL_FRAME_BYTES:
+            await request_budget.take(frame_size, self._user)
             self._budget_held_since_ms[request_budget] = self._node_state.clock.monotonic_ms()
         try:
             try:
@@ -224,21 +245,25 @@ class KafkaServerConnection:
             else:
                 self._is_handling_request = True
                 if throttle is not None:
-                    has_turn = await throttle.admit(quota_kind, frame.body)
-                    rate = throttle.quotas.rate(QuotaKind.FETCH)
-                    admitted_request.record_bytes_max = (rate or None) if has_turn else 0
+                    is_within_quota = await throttle.admit(quota_kind, frame.body)
+                    fetch_bytes_per_second = throttle.quotas.rate(QuotaKind.FETCH)
+                    admitted_request.record_bytes_max = (
+                        (fetch_bytes_per_second or None) if is_within_quota else 0
+                    )
                 response = await self._run_handler(admitted_request, frame)
                 self._is_handling_request = False
         finally:
-            if size > SMALL_FRAME_BYTES:
+            if frame_size > SMALL_FRAME_BYTES:
                 del self._budget_held_since_ms[request_budget]
-                request_budget.give_back(size, self._user)
+                request_budget.give_back(frame_size, self._user)
         if is_produce:
             deferred_response = (
                 response if isinstance(response, DeferredResponse) else _CompletedResponse(response)
             )
-            cost += frame.element_count * ELEMENT_BYTES
-            self._produce_requests.add((admitted_request, frame), deferred_response, cost)
+            inflight_cost_bytes += frame.element_count * ELEMENT_BYTES
+            self._produce_requests.add(
+                (admitted_request, frame), deferred_response, inflight_cost_bytes
+            )
             self._decoded_elements_since_yield += 1 + frame.element_count
             if self._decoded_elements_since_yield < ELEMENTS_PER_TURN:
                 return
@@ -254,23 +279,25 @@ class KafkaServerConnection:
                 raise CloseConnection(self._handshake.close_reason)
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
-    async def _check_request_before_reading(self, size: int, api_key: int) -> _AdmittedRequest:
+    async def _check_request_before_reading(
+        self, frame_size: int, api_key: int
+    ) -> _AdmittedRequest:
         """Check a request's API, size and login before its frame is read. Raises CloseConnection."""
-        if other_protocol := _OTHER_PROTOCOLS.get(size >> 16):
+        if other_protocol := _OTHER_PROTOCOLS.get(frame_size >> 16):
             raise CloseConnection(f"the client speaks {other_protocol}, and this listener does not")
         if (api := self._handshake.apis.get(api_key)) is None:
             raise CloseConnection(f"no API with the key {api_key} is served")
         rule = KAFKA_RULES[api.name]
-        size_max = SMALL_FRAME_BYTES
+        frame_size_max = SMALL_FRAME_BYTES
         if rule.callers is not AllowedCallers.ANYBODY:
             if self._handshake.mechanism:
                 raise CloseConnection(f"{api.name} in the middle of a login")
             await self.session.authenticate_if_needed(f"/{SERVICE}/{api.name}")
-            size_max += self._node_state.settings.current.message_bytes
-        if size > size_max:
-            setting_hint = " (message.bytes)" if size_max > SMALL_FRAME_BYTES else ""
+            frame_size_max += self._node_state.settings.current.message_bytes
+        if frame_size > frame_size_max:
+            setting_hint = " (message.bytes)" if frame_size_max > SMALL_FRAME_BYTES else ""
             raise CloseConnection(
-                f"{api.name} of {size} bytes, at most {size_max} are allowed{setting_hint}"
+                f"{api.name} of {frame_size} bytes, at most {frame_size_max} are allowed{setting_hint}"
             )
         if rule.callers is AllowedCallers.ANYBODY or not self.session.has_quota:
             return _AdmittedRequest(api, rule, None)
@@ -343,12 +370,12 @@ class KafkaServerConnection:
         """
         return _encode_response(*request, deferred_response.response())
 
-    def try_send(self, answer: bytes | None) -> bool:
+    def try_send(self, encoded_response: bytes | None) -> bool:
         """Send an encoded response if that is possible without waiting. Return whether it was sent."""
         self._check_open()
         self._last_active_ms = self._node_state.clock.monotonic_ms()
-        return answer is None or (
-            len(answer) <= SMALL_FRAME_BYTES and self._stream.try_send(answer)
+        return encoded_response is None or (
+            len(encoded_response) <= SMALL_FRAME_BYTES and self._stream.try_send(encoded_response)
         )
 
     async def send(self, answer: bytes | None) -> None:
@@ -360,15 +387,15 @@ class KafkaServerConnection:
         if len(answer) <= SMALL_FRAME_BYTES:
             await self._stream.send(answer)
             return
-        answers = self._node_state.response_budget
+        response_budget = self._node_state.response_budget
         user = self._user
-        answers.overdraw(len(answer), user)
-        self._budget_held_since_ms[answers] = self._last_active_ms
+        response_budget.overdraw(len(answer), user)
+        self._budget_held_since_ms[response_budget] = self._last_active_ms
         try:
             await self._stream.send(answer)
         finally:
-            del self._budget_held_since_ms[answers]
-            answers.give_back(len(answer), user)
+            del self._budget_held_since_ms[response_budget]
+            response_budget.give_back(len(answer), user)
 
     def on_request_ended(self, request: _OpenRequest) -> None:
         """Record the end of a Produce request in the call metrics."""

@@ -19,7 +19,7 @@ from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateResponse
 
 CLIENT_ID_BYTES_MAX: Final = 255
-"""A longer client id is truncated."""
+"""The most bytes of a Kafka request's client id that are kept. A longer client id is truncated."""
 PRODUCE_START_BYTES: Final = 33 << 10
 """How much of a Produce frame `peek_acks_and_timeout` needs, even with the longest client id."""
 _HEADER: Final = struct.Struct(">hhih")
@@ -38,7 +38,7 @@ class KafkaRequestFrame:
     element_count: int
 
     @classmethod
-    def decode(cls, kind: type[Message], data: bytes) -> KafkaRequestFrame:
+    def decode(cls, request_class: type[Message], data: bytes) -> KafkaRequestFrame:
         """Decode a request's header and body. Raises Malformed.
 
         An unsupported version counts as malformed, except for ApiVersions, which must be answered in any
@@ -47,17 +47,19 @@ class KafkaRequestFrame:
         reader = KafkaMessageReader(data, _HEADER.size)
         if len(data) < _HEADER.size:
             raise reader.truncated_data_error(_HEADER.size)
-        _, version, correlation_id, size = _HEADER.unpack_from(data)
-        client_id = reader.read_bytes(max(size, 0))[:CLIENT_ID_BYTES_MAX].decode(errors="replace")
-        if version not in kind.VERSIONS:
-            if kind is ApiVersionsRequest:
-                return cls(version, correlation_id, client_id, kind(), 0)
+        _, version, correlation_id, client_id_size = _HEADER.unpack_from(data)
+        client_id = reader.read_bytes(max(client_id_size, 0))[:CLIENT_ID_BYTES_MAX].decode(
+            errors="replace"
+        )
+        if version not in request_class.VERSIONS:
+            if request_class is ApiVersionsRequest:
+                return cls(version, correlation_id, client_id, request_class(), 0)
             raise Malformed(
-                f"version {version}; {kind.VERSIONS[0]} to {kind.VERSIONS[-1]} are served"
+                f"version {version}; {request_class.VERSIONS[0]} to {request_class.VERSIONS[-1]} are served"
             )
-        if version in kind.FLEXIBLE:
+        if version in request_class.FLEXIBLE:
             reader.skip_tagged_fields()
-        body = reader.read_message(kind, version)
+        body = reader.read_message(request_class, version)
         return cls(version, correlation_id, client_id, body, reader.element_count)
 
     def encode_response(self, response: Message) -> bytes | None:
@@ -70,23 +72,23 @@ class KafkaRequestFrame:
         return encode(response, version, header)
 
 
-def peek_acks_and_timeout(start: bytes) -> tuple[int, int]:
+def peek_acks_and_timeout(frame_prefix: bytes) -> tuple[int, int]:
     """Read `acks` and `timeout_ms` from a Produce request's first bytes, without decoding the rest.
 
     Return (-1, 0) if the bytes are too short or malformed.
     """
-    reader = KafkaMessageReader(start)
+    reader = KafkaMessageReader(frame_prefix)
     try:
-        _, version, _, size = _HEADER.unpack(reader.read_bytes(_HEADER.size))
-        reader.read_bytes(max(size, 0))
+        _, version, _, client_id_size = _HEADER.unpack(reader.read_bytes(_HEADER.size))
+        reader.read_bytes(max(client_id_size, 0))
         if version in ProduceRequest.FLEXIBLE:
             reader.skip_tagged_fields()
-            id_size = reader.read_varint() - 1
+            transactional_id_size = reader.read_varint() - 1
         elif version < _TRANSACTIONAL_ID_SINCE:
-            id_size = 0
+            transactional_id_size = 0
         else:
-            id_size = int.from_bytes(reader.read_bytes(2), signed=True)
-        reader.read_bytes(max(id_size, 0))  # The transactional id.
+            transactional_id_size = int.from_bytes(reader.read_bytes(2), signed=True)
+        reader.read_bytes(max(transactional_id_size, 0))  # The transactional id.
         acks, timeout_ms = _ACKS_AND_TIMEOUT.unpack(reader.read_bytes(_ACKS_AND_TIMEOUT.size))
     except Malformed:
         return -1, 0

@@ -91,7 +91,10 @@ class KafkaHandshake:
         self.close_reason = ""
         """If set, the reason to close the connection after the current response."""
         self._sasl_v0_client_id: str | None = None
-        """The client id of SaslHandshake version 0, during its login. The bare tokens carry no id."""
+        """The client id from a SaslHandshake of version 0 while that login is in progress, or else None.
+
+        The SASL tokens that follow such a handshake have no request header, and so carry no client id.
+        """
 
     def api_key_of(self, first_bytes: int) -> int:
         """Return the API key of the next frame, given the frame's first two bytes."""
@@ -110,13 +113,15 @@ class KafkaHandshake:
         response = ApiVersionsResponse(
             api_keys=[_to_api_version(self.apis[key]) for key in sorted(self.apis)]
         )
-        if (version := self._cluster_version()) >= VERSION_WITH_TRANSACTIONS:
+        if (cluster_version := self._cluster_version()) >= VERSION_WITH_TRANSACTIONS:
             # With this feature, clients use the flow of KIP-890 for their transactions.
-            name = "transaction.version"
-            level = 2
-            response.supported_features = [SupportedFeatureKey(name, 1, level)]
-            response.finalized_features = [FinalizedFeatureKey(name, level, level)]
-            response.finalized_features_epoch = version
+            feature_name = "transaction.version"
+            feature_level = 2
+            response.supported_features = [SupportedFeatureKey(feature_name, 1, feature_level)]
+            response.finalized_features = [
+                FinalizedFeatureKey(feature_name, feature_level, feature_level)
+            ]
+            response.finalized_features_epoch = cluster_version
         if request.version not in ApiVersionsRequest.VERSIONS:
             response.error_code = ErrorCode.UNSUPPORTED_VERSION
         return response
@@ -124,20 +129,20 @@ class KafkaHandshake:
     async def _handle_sasl_handshake(
         self, request: KafkaRequest[SaslHandshakeRequest]
     ) -> SaslHandshakeResponse:
-        code = ErrorCode.NONE
+        error_code = ErrorCode.NONE
         requested_mechanism = request.body.mechanism
         if self.mechanism:
-            code = ErrorCode.ILLEGAL_SASL_STATE
+            error_code = ErrorCode.ILLEGAL_SASL_STATE
             self.close_reason = "a login is under way already"
         elif requested_mechanism not in self._offered_mechanisms:
-            code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
+            error_code = ErrorCode.UNSUPPORTED_SASL_MECHANISM
             self.close_reason = f"the mechanism {requested_mechanism[:20]!r} is none of {', '.join(self._offered_mechanisms)}"
             self.close_reason += (
                 ": it needs TLS, or loopback.passwords" if requested_mechanism == PLAIN else ""
             )
         self.mechanism = requested_mechanism
         self._sasl_v0_client_id = request.call.client_id if request.version == 0 else None
-        return SaslHandshakeResponse(code, self._offered_mechanisms)
+        return SaslHandshakeResponse(error_code, self._offered_mechanisms)
 
     async def _handle_sasl_authenticate(
         self, request: KafkaRequest[SaslAuthenticateRequest]

@@ -14,7 +14,7 @@ from replication.ports import Clock, FramedStream
 
 CONNECTION_BYTES_MAX: Final = 4 << 20
 USER_BYTES_MAX: Final = 32 << 20
-"""The most that all connections of one user have read ahead at a node."""
+"""The most bytes of requests that a node buffers for all throttled connections of one user."""
 FRAME_OVERHEAD_BYTES: Final = 256
 
 
@@ -38,7 +38,7 @@ class LookAheadReader:
         self._user = ""
         self._buffered_bytes = 0
         self.idle_ms = 0.0
-        """How long `next_frame` last waited for the client."""
+        """How long the last call of `next_frame` waited for the client to send a request."""
 
     @property
     def is_closed(self) -> bool:
@@ -53,9 +53,9 @@ class LookAheadReader:
     async def next_frame(self) -> tuple[int, int] | None:
         """Wait for a frame. Return its size and API key, or None if the client has gone."""
         began_ms = self._clock.monotonic_ms()
-        start = await self.peek(2)
+        size_and_prefix = await self.peek(2)
         self.idle_ms = self._clock.monotonic_ms() - began_ms
-        return start and (start[0], int.from_bytes(start[1]))
+        return size_and_prefix and (size_and_prefix[0], int.from_bytes(size_and_prefix[1]))
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
         """Return the size and the first `count` bytes of the next frame."""
@@ -72,27 +72,27 @@ class LookAheadReader:
         self._add_buffered_bytes(-len(frame) - FRAME_OVERHEAD_BYTES)
         return frame
 
-    async def read_ahead_until(self, keys: Container[int], user: str) -> bool:
-        """Buffer incoming requests until one has an API key in `keys`, and then return True.
+    async def read_ahead_until(self, api_keys: Container[int], user: str) -> bool:
+        """Buffer incoming requests until one has an API key in `api_keys`, and then return True.
 
         Return False if the buffer is full or the client has disconnected. No frame is lost if this is
         cancelled.
         """
         self._user = user
-        while (start := await self._stream.peek(2)) is not None:
-            if int.from_bytes(start[1]) in keys:
+        while (size_and_prefix := await self._stream.peek(2)) is not None:
+            if int.from_bytes(size_and_prefix[1]) in api_keys:
                 return True  # It stays in the stream, so the next call finds it again.
-            cost = start[0] + FRAME_OVERHEAD_BYTES
+            frame_memory_bytes = size_and_prefix[0] + FRAME_OVERHEAD_BYTES
             if (
-                self._buffered_bytes + cost > CONNECTION_BYTES_MAX
-                or self._buffered_bytes_by_user[user] + cost > USER_BYTES_MAX
+                self._buffered_bytes + frame_memory_bytes > CONNECTION_BYTES_MAX
+                or self._buffered_bytes_by_user[user] + frame_memory_bytes > USER_BYTES_MAX
             ):
                 return False
-            self._add_buffered_bytes(cost)
+            self._add_buffered_bytes(frame_memory_bytes)
             try:
                 frame = await self._stream.receive() or b""
             except BaseException:
-                self._add_buffered_bytes(-cost)
+                self._add_buffered_bytes(-frame_memory_bytes)
                 raise
             self._frames.append((frame, self._clock.monotonic_ms()))
         return False

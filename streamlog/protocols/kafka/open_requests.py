@@ -1,8 +1,9 @@
-"""Answers a connection's Produce requests in order, from the callbacks of their commits.
+"""Sends the responses to a connection's Produce requests in order, as their batches commit.
 
 A request that waits for its commit is only an element of a queue. It has no task and no timer.
 Only the oldest request can be answered, so the connection has one timer, which is left running
-when that request is answered in time. A task exists only while the client does not take an answer.
+when that request is answered in time. A task exists only while a response waits for the client to
+read.
 
 Invariant: every request that was added is released once, when it was answered or was abandoned.
 """
@@ -33,7 +34,7 @@ class ResponseSender(Protocol[RequestT_contra]):
         """Encode a Produce response with its results so far, or return None if none is expected."""
         ...
 
-    def try_send(self, answer: bytes | None) -> bool:
+    def try_send(self, encoded_response: bytes | None) -> bool:
         """Send an encoded response if that is possible without waiting. Return whether it was sent."""
         ...
 
@@ -123,17 +124,19 @@ class OpenRequests(Generic[RequestT]):
         self._connection.on_request_ended(request)
         self.answered_wakeup.notify()
 
-    async def _send_oldest_response(self, answer: bytes | None) -> None:
-        await self._connection.send(answer)
+    async def _send_oldest_response(self, encoded_response: bytes | None) -> None:
+        await self._connection.send(encoded_response)
         self._remove_oldest_request()
         self._is_sending_blocked = False
         self._answer_due_requests()
 
-    def _set_timer(self, deadline_ms: float, left_ms: float) -> None:
+    def _set_timer(self, deadline_ms: float, remaining_ms: float) -> None:
         if self._timer is not None:
             self._timer.cancel()
         self._timer_deadline_ms = deadline_ms
-        self._timer = asyncio.get_running_loop().call_later(max(left_ms, 1) / 1_000, self._on_timer)
+        self._timer = asyncio.get_running_loop().call_later(
+            max(remaining_ms, 1) / 1_000, self._on_timer
+        )
 
     def _on_timer(self) -> None:
         self._timer = None

@@ -54,19 +54,21 @@ class KafkaService:
         self._count_refusal = parts.counters.count_error
         for api in self._apis:
             invariant(api.name in KAFKA_RULES, "an API has no rule", api=api.name)
-        methods = {
+        native_methods = {
             name: (f"/{service.name}/{name}", handler)
             for service in parts.native.services
             for name, handler in access.control.wrap_service(service).unary.items()
         }
         settings = parts.settings
-        requests = ByteBudget(settings.current.node_inflight_bytes)
-        answers = ByteBudget(UNREAD_RESPONSE_BYTES_MAX)
+        request_budget = ByteBudget(settings.current.node_inflight_bytes)
+        response_budget = ByteBudget(UNREAD_RESPONSE_BYTES_MAX)
         self._node_state = KafkaNodeState(
-            settings, parts.clock, methods, counted, requests, answers
+            settings, parts.clock, native_methods, counted, request_budget, response_budget
         )
         self._connections = ConnectionTracker(settings, parts.clock, access.logins.is_login_queued)
-        settings.on_change(lambda now: requests.set_limit(now.node_inflight_bytes))
+        settings.on_change(
+            lambda new_config: request_budget.set_limit(new_config.node_inflight_bytes)
+        )
         parts.cluster.view.on_policy_changed(self._connections.close_revoked_connections)
 
     def service(self) -> Service:

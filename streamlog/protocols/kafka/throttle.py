@@ -35,18 +35,27 @@ from streamlog.protocols.kafka.messages.share_fetch import ShareFetchRequest
 from streamlog.protocols.kafka.share.state import CLOSE_EPOCH
 
 SHORT_PAUSE_MS: Final = 1_000
-"""The longest pause for any client but a producer.
+"""The longest `throttle_time_ms` that a Kafka client other than a producer is told to pause for.
 
 Clients pause the whole connection, and some send their heartbeats on it.
 """
 PAUSE_MS_MAX: Final = 2**31 - 1
 PRODUCE_WAIT_MS_MAX: Final = 10_000
 EARLY_SERVICE_MS_MAX: Final = 5_000
-"""A Produce request that cannot wait any longer is still served if its turn is this near."""
+"""The longest remaining quota wait with which a Produce request is served early instead of refused.
+
+It applies once the request has waited as long as its timeout allows.
+"""
 QUIET_MS: Final = 50
-"""A client that was silent for this long after a refusal has no older requests under way."""
+"""How long a producer must be silent after a quota refusal before its requests are considered again.
+
+After such a silence, none of the requests that it sent before the refusal are still in flight.
+"""
 UNACKNOWLEDGED_DEBT_BYTES_MAX: Final = 16 << 20
-"""How far over its quota a request with acks=0 may be served early, rather than lost or blocking."""
+"""The most bytes by which a producer with acks=0 may be over its quota and still be served early.
+
+Such a request cannot be refused, so it would otherwise be lost or block the connection.
+"""
 
 
 class KafkaThrottle:
@@ -84,73 +93,73 @@ class KafkaThrottle:
         if self._now_ms() < self._reject_produce_until_ms:
             return self.quotas.exceeded_error(self._longest_quota_wait(QuotaKind.PRODUCE)[1])
         if self._longest_quota_wait(QuotaKind.PRODUCE)[0]:
-            _, start = await self._frames.peek(PRODUCE_START_BYTES) or (0, b"")
-            acks, timeout_ms = peek_acks_and_timeout(start)
+            _, frame_prefix = await self._frames.peek(PRODUCE_START_BYTES) or (0, b"")
+            acks, timeout_ms = peek_acks_and_timeout(frame_prefix)
             if not acks:
                 await self._wait_for_quota_with_acks_zero()
             else:
-                patience_ms = min(max(timeout_ms, 0) / 2 or math.inf, PRODUCE_WAIT_MS_MAX)
+                max_wait_ms = min(max(timeout_ms, 0) / 2 or math.inf, PRODUCE_WAIT_MS_MAX)
                 await self._wait_for_quota(
-                    QuotaKind.PRODUCE, self._frames.next_frame_arrived_ms + patience_ms
+                    QuotaKind.PRODUCE, self._frames.next_frame_arrived_ms + max_wait_ms
                 )
                 if self._frames.is_closed:
                     raise CloseConnection
-                wait_ms, usage = self._longest_quota_wait(QuotaKind.PRODUCE)
+                wait_ms, quota_kind = self._longest_quota_wait(QuotaKind.PRODUCE)
                 if wait_ms > EARLY_SERVICE_MS_MAX:
                     self._reject_produce_until_ms = self._now_ms() + EARLY_SERVICE_MS_MAX
-                    return self.quotas.exceeded_error(usage)
+                    return self.quotas.exceeded_error(quota_kind)
         self.charge(QuotaKind.CALL, 1)
         self.charge(QuotaKind.PRODUCE, size_bytes)
         return None
 
-    async def admit(self, usage: QuotaKind, body: Message) -> bool:
+    async def admit(self, quota_kind: QuotaKind, body: Message) -> bool:
         """Delay a request other than Produce until the connection's throttle time has passed.
 
         The delay is at most SHORT_PAUSE_MS. Return whether the user's quotas allow the request now.
         """
         if not _acknowledges_or_releases_records(body):
             await self._wait_for_quota(
-                usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS)
+                quota_kind, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS)
             )
-        if self._longest_quota_wait(usage)[0]:
+        if self._longest_quota_wait(quota_kind)[0]:
             return False
         self.charge(QuotaKind.CALL, 1)
         return True
 
-    def charge(self, usage: QuotaKind, amount: int) -> None:
+    def charge(self, quota_kind: QuotaKind, amount: int) -> None:
         """Charge bytes or calls to the user's quota.
 
         This connection's next request then waits for everything that the user was charged until now.
         """
-        self.quotas.charge(usage, amount)
-        self._position_by_quota[usage] = self.quotas.position_at_end_of_line(usage)
+        self.quotas.charge(quota_kind, amount)
+        self._position_by_quota[quota_kind] = self.quotas.position_at_end_of_line(quota_kind)
 
-    def start_throttle_time(self, usage: QuotaKind) -> int:
+    def start_throttle_time(self, quota_kind: QuotaKind) -> int:
         """Return the `throttle_time_ms` for a response that is about to be sent, and record the pause."""
-        wait_ms, cause = self._longest_quota_wait(usage)
-        is_producer = usage is QuotaKind.PRODUCE and not self.has_seen_keep_alive
+        wait_ms, limiting_quota_kind = self._longest_quota_wait(quota_kind)
+        is_producer = quota_kind is QuotaKind.PRODUCE and not self.has_seen_keep_alive
         pause_ms = min(wait_ms, PAUSE_MS_MAX if is_producer else SHORT_PAUSE_MS)
         now_ms = self._now_ms()
         if (added_ms := now_ms + pause_ms - max(now_ms, self._paused_until_ms)) > 0:
-            self.quotas.record_throttle_time(cause, round(added_ms))
+            self.quotas.record_throttle_time(limiting_quota_kind, round(added_ms))
             self._paused_until_ms = now_ms + pause_ms
         return pause_ms
 
-    def _longest_quota_wait(self, usage: QuotaKind) -> tuple[int, QuotaKind]:
+    def _longest_quota_wait(self, request_quota_kind: QuotaKind) -> tuple[int, QuotaKind]:
         """Return how many milliseconds a request must wait for the user's quotas, and for which quota.
 
-        Both the quota `usage` and the quota on calls apply.
+        Both the quota `request_quota_kind` and the quota on calls apply.
         """
         waits = [
             (self._position_in_quota_line(quota_kind).wait_ms(), quota_kind)
-            for quota_kind in (usage, QuotaKind.CALL)
+            for quota_kind in (request_quota_kind, QuotaKind.CALL)
         ]
         return max(waits, key=lambda wait: wait[0])
 
-    def _position_in_quota_line(self, usage: QuotaKind) -> QuotaLinePosition:
-        if usage not in self._position_by_quota:
-            self._position_by_quota[usage] = self.quotas.position_at_end_of_line(usage)
-        return self._position_by_quota[usage]
+    def _position_in_quota_line(self, quota_kind: QuotaKind) -> QuotaLinePosition:
+        if quota_kind not in self._position_by_quota:
+            self._position_by_quota[quota_kind] = self.quotas.position_at_end_of_line(quota_kind)
+        return self._position_by_quota[quota_kind]
 
     async def _wait_for_quota_with_acks_zero(self) -> None:
         await self._wait_for_quota(QuotaKind.PRODUCE, math.inf)
@@ -160,12 +169,14 @@ class KafkaThrottle:
         ):
             await asyncio.sleep(QUOTA_RECHECK_MS / 1_000)
 
-    async def _wait_for_quota(self, usage: QuotaKind, until_ms: float) -> None:
-        """Wait until the user's quotas allow this connection's next request, but only until `until_ms`.
+    async def _wait_for_quota(self, quota_kind: QuotaKind, deadline_ms: float) -> None:
+        """Wait until the user's quotas allow this connection's next request, but only until `deadline_ms`.
 
         The wait also ends if it could delay a heartbeat behind the request, or the client disconnects.
         """
-        while (wait_ms := min(self._longest_quota_wait(usage)[0], until_ms - self._now_ms())) > 0:
+        while (
+            wait_ms := min(self._longest_quota_wait(quota_kind)[0], deadline_ms - self._now_ms())
+        ) > 0:
             with suppress(TimeoutError):
                 async with asyncio.timeout(max(1, min(wait_ms, QUOTA_RECHECK_MS)) / 1_000):
                     if await self._frames.read_ahead_until(

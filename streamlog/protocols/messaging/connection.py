@@ -33,10 +33,13 @@ SWEEP_INTERVAL_MS: Final = 500
 """How often to call `check_timeouts`. It is half of the shortest timeout that a client can choose."""
 LINGER_S: Final = 3.0
 LINGER_QUIET_S: Final = 0.05
-HOLD_STEP_BYTES: Final = 128 << 10
+MEMORY_RESERVATION_STEP_BYTES: Final = 128 << 10
 UNREAD_BYTES_MAX: Final = 128 << 20
 NODE_UNREAD_BYTES_MAX: Final = 256 << 20
-"""Above this total of unread output, a client that was behind for BEHIND_MS_MAX is disconnected."""
+"""The total of output that all clients of a node may leave unread before slow ones are disconnected.
+
+Above it, a client whose output buffer has been full for BEHIND_MS_MAX is disconnected.
+"""
 BEHIND_MS_MAX: Final = 10_000
 
 RefusalT = TypeVar("RefusalT", bound=MessagingProtocolError)
@@ -72,7 +75,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         self._received_bytes_at_last_check = -1  # The client's silence begins at the first sweep.
         self._written_bytes_at_last_check = self._unread_output_bytes = 0
         self._last_received_ms = self._last_written_ms = 0.0
-        """The times of the sweeps that last saw the received and the written bytes change."""
+        """The monotonic times when the client last sent data, and when the node last wrote data to it.
+
+        They are approximate, because only the periodic `check_timeouts` updates them.
+        """
         self._output_full_since_ms: float | None = None
 
     # An adapter implements these methods.
@@ -101,10 +107,10 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         """
 
     @abstractmethod
-    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
+    def _check_heartbeats(self, client_silence_ms: float, node_silence_ms: float) -> None:
         """Send a heartbeat if one is due, or end the connection if the client has been silent too long.
 
-        `client_ms` and `node_ms` say how long ago the client and the node last sent anything.
+        `client_silence_ms` and `node_silence_ms` say how long ago the client and the node last sent anything.
         """
 
     @abstractmethod
@@ -148,8 +154,8 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
     async def _wait_for_bytes(self, size: int) -> bool:
         """Wait until the input buffer has `size` bytes. Return False if the client has disconnected.
 
-        Heartbeat timeouts count only the time spent in this method, so a busy node does not blame the
-        client.
+        Heartbeat timeouts count only the time spent in this method, so a client does not time out merely
+        because the node was too busy to read.
         """
         self._is_waiting_for_input = True
         is_filled = await self._stream.fill(size)
@@ -157,17 +163,18 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         self._received_bytes_at_last_check = -1
         return is_filled
 
-    async def _handle_input_until_stuck(self, handle: Callable[[], object]) -> bool:
-        """Call `handle` as input arrives, until it leaves some. Return False if the connection has ended.
+    async def _handle_input_until_stuck(self, handle_frames: Callable[[], object]) -> bool:
+        """Call `handle_frames` whenever input arrives, and return once it leaves bytes in the input buffer.
 
-        `handle` consumes the frames that it can carry out without waiting. Waking the connection's task
-        for each of them would cost more than most frames do. An exception ends the connection.
+        Return False if the connection has ended. `handle_frames` consumes the frames that it can carry out without
+        waiting, and leaves the others to the caller. Waking the connection's task for each frame would cost
+        more than most frames do. An exception from `handle_frames` ends the connection.
         """
 
         def on_input() -> None:
             try:
                 if self._close_reason is None:
-                    handle()
+                    handle_frames()
             except Exception as error:
                 self.end(self._to_close_reason(error))
 
@@ -185,15 +192,17 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         connection_memory = ConnectionMemory(
             self._resources.held_bytes_by_user, self._login.session.user
         )
-        held_bytes = 0
+        reserved_bytes = 0
         try:
-            while await self._wait_for_bytes(min(size, held_bytes + HOLD_STEP_BYTES)):
+            while await self._wait_for_bytes(
+                min(size, reserved_bytes + MEMORY_RESERVATION_STEP_BYTES)
+            ):
                 if len(self._stream.buffer) >= size:
                     return
-                connection_memory.reserve(HOLD_STEP_BYTES)
-                held_bytes += HOLD_STEP_BYTES
+                connection_memory.reserve(MEMORY_RESERVATION_STEP_BYTES)
+                reserved_bytes += MEMORY_RESERVATION_STEP_BYTES
         finally:
-            connection_memory.release(held_bytes)
+            connection_memory.release(reserved_bytes)
         raise HangUp
 
     def end(self, why: RefusalT | HangUp) -> None:
@@ -302,8 +311,11 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         """
         self._on_output_backlog_changed()
         self._output_full_since_ms = self._output_full_since_ms or now_ms
-        is_late = now_ms - self._output_full_since_ms > BEHIND_MS_MAX
-        if is_late and self._resources.output_scheduler.unread_bytes > NODE_UNREAD_BYTES_MAX:
+        has_been_full_too_long = now_ms - self._output_full_since_ms > BEHIND_MS_MAX
+        if (
+            has_been_full_too_long
+            and self._resources.output_scheduler.unread_bytes > NODE_UNREAD_BYTES_MAX
+        ):
             error_message = (
                 f"the client has been behind for {BEHIND_MS_MAX} ms, and the node needs the memory"
             )

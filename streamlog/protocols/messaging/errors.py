@@ -15,7 +15,7 @@ class MessagingProtocolError(Exception):
     """The base class of each protocol's own error, which is sent to the client."""
 
     code: Enum
-    """The protocol's code. Its name is the reason in the metric of refusals."""
+    """The protocol's error code. Its name is the `reason` label under which the metrics count the error."""
 
 
 class MemoryExceeded(StreamlogError):

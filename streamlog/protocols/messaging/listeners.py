@@ -1,4 +1,7 @@
-"""Provides listeners for the channels of the messaging core that have no consumers."""
+"""Provides callback objects (listeners) for messaging channels that have no consumers.
+
+A channel of `streamlog.messaging` reports publisher confirms and deliveries to its listener.
+"""
 
 from __future__ import annotations
 
@@ -11,7 +14,7 @@ from streamlog.model.errors import StreamlogError
 class NullChannelListener:
     """A listener for a channel of the messaging core that ignores all confirms and deliveries."""
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         """Ignore the confirmation of published messages."""
 
     def deliver(self, *_: Any, **__: Any) -> None:
@@ -26,6 +29,6 @@ class PublishOnlyListener(NullChannelListener):
     def __init__(self, on_refused: Callable[[range, StreamlogError], None]) -> None:
         self._on_refused = on_refused
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         if refusal is not None:
-            self._on_refused(numbers, refusal)
+            self._on_refused(publish_numbers, refusal)

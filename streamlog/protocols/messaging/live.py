@@ -10,7 +10,10 @@ from replication.wakeup import Wakeup
 from streamlog.messaging.session import DecodedMessage, LiveSubscription, MessagingSession
 
 SendMessage: TypeAlias = Callable[[LiveSubscription, DecodedMessage], bool]
-"""Writes a message with `ConnectionOutput.add_shared_body`, and returns that method's result."""
+"""A function that writes one message of a live subscription to the client's output.
+
+It returns the result of `ConnectionOutput.add_shared_body`: whether more may be written now.
+"""
 
 
 class LiveMessageSender:
@@ -48,8 +51,8 @@ class LiveMessageSender:
 
         A reply that is sent afterwards therefore follows those messages.
         """
-        goal = self._sent_count + self.subscriber.waiting_count
-        while self._sent_count < goal:
+        target_sent_count = self._sent_count + self.subscriber.waiting_count
+        while self._sent_count < target_sent_count:
             await self._sent_wakeup.wait()
 
     def _schedule_sending(self) -> None:

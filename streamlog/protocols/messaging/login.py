@@ -54,7 +54,7 @@ class MessagingLogin:
         """The verified user, or else the name that the client gave."""
         self.can_expire = False
         self.has_verified_name = False
-        """Whether a password has proved the name that the client gave."""
+        """Whether the client has logged in with a password, which proves the user name that it gave."""
         self.roles: tuple[str, ...] = ()
         """The roles that the client's token grants, sorted."""
         self._protocol = protocol
@@ -105,18 +105,18 @@ class MessagingLogin:
         return self.session.call_for_method(f"/{self._protocol}/Connection", _NO_RULE, client_id)
 
     async def _authenticate_secret(self, call: IncomingCall, secret: str) -> None:
-        logins = self._login_service
+        login_service = self._login_service
         if not is_token(secret) and not self._config.accepts_plain_passwords(self._call.listener):
             raise StreamlogError(
                 Reason.AUTHENTICATION_REQUIRED,
                 "a password needs TLS. Connect to a listener with TLS, or set loopback.passwords"
                 " for a listener on loopback",
             )
-        async with logins.wait_for_slot(call):
+        async with login_service.wait_for_slot(call):
             if is_token(secret):
-                identity = await logins.log_in_by_token(call, secret)
+                identity = await login_service.log_in_by_token(call, secret)
             else:
-                identity = await logins.log_in_by_password(call, self.user, secret)
+                identity = await login_service.log_in_by_password(call, self.user, secret)
         self.session.record_login(call, identity)
         self.has_verified_name = not is_token(secret)
         self.can_expire, self.roles = is_token(secret), tuple(sorted(identity.given_roles))

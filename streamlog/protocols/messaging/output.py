@@ -14,10 +14,16 @@ from typing import Final
 from replication.ports import ByteStream
 
 FLUSH_THRESHOLD_BYTES: Final = 256 << 10
-"""Once this many bytes of frames are buffered, they are written without waiting for the turn's end."""
+"""How many buffered bytes make a connection write its frames to the socket at once.
+
+Smaller amounts wait until the end of the event loop's current iteration.
+"""
 SLICE_BYTES: Final = 16 << 10
 WORK_PER_TURN: Final = 4 << 20
-"""The writer yields after this many bytes. Each connection's turn counts as one more slice."""
+"""How many bytes `OutputScheduler` writes to sockets before it yields to the event loop.
+
+Each connection that it serves counts as an additional SLICE_BYTES.
+"""
 
 
 class OutputScheduler:
@@ -40,13 +46,13 @@ class OutputScheduler:
         self._scheduled_outputs.append(output)
         output.is_scheduled = True
 
-    def adjust_body_recipient_count(self, body: bytes, change: int) -> None:
+    def adjust_body_recipient_count(self, body: bytes, count_delta: int) -> None:
         """Add (1) or remove (-1) a client that is being sent a large message body.
 
         The body counts toward `unread_bytes` only once, however many clients are receiving it.
         """
         previous_count = self._recipient_count_by_body_id.pop(id(body), 0)
-        if new_count := previous_count + change:
+        if new_count := previous_count + count_delta:
             self._recipient_count_by_body_id[id(body)] = new_count
         if new_count and not previous_count:
             self.unread_bytes += len(body)
@@ -136,25 +142,25 @@ class ConnectionOutput:
         self._write_frames()
         self._write(*frames)
 
-    def call_when_writable(self, source: Callable[[], None]) -> None:
-        """Call `source` once, as soon as the client can take more data.
+    def call_when_writable(self, add_messages: Callable[[], None]) -> None:
+        """Call `add_messages` once, as soon as the client can take more data.
 
         `add_shared_body` may be called only from such a callback.
         """
         if self._on_backlog_changed is not None:
-            self._add_messages_callback = source
+            self._add_messages_callback = add_messages
             if not (self.is_scheduled or self.is_full):
                 self._scheduler.schedule(self)
 
-    def add_shared_body(self, start: bytes, body: bytes) -> bool:
-        """Send a frame as `start` plus `body`, without copying a large body that many clients receive.
+    def add_shared_body(self, frame_head: bytes, body: bytes) -> bool:
+        """Send a frame as `frame_head` plus `body`, without copying a large body that many clients receive.
 
         Return whether the caller may add another message now.
         """
         if len(body) <= SLICE_BYTES:
-            self.add(start + body)
+            self.add(frame_head + body)
             return self._buffered_bytes < SLICE_BYTES and not self.is_full
-        self.add(start)
+        self.add(frame_head)
         self._write_frames()
         self._shared_body = body
         self._shared_body_position = 0

@@ -26,17 +26,19 @@ def to_reply_address(text: str, *, is_topic: bool = False) -> str:
     Any other text is returned unchanged.
     """
     with suppress(StreamlogError):
-        exchange, key, _ = parse_address(text, is_topic=is_topic)
-        if not key.startswith("/"):
-            text = {"": key, TOPIC_EXCHANGE: TOPIC_REPLY_PREFIX + key}.get(exchange, text)
+        exchange, routing_key, _ = parse_address(text, is_topic=is_topic)
+        if not routing_key.startswith("/"):
+            text = {"": routing_key, TOPIC_EXCHANGE: TOPIC_REPLY_PREFIX + routing_key}.get(
+                exchange, text
+            )
     check_name("reply-to address", text)
     return text
 
 
 def parse_reply_address(address: str) -> tuple[str, str]:
     """Return the exchange and the routing key of a message that is sent to a reply address."""
-    key = address.removeprefix(TOPIC_REPLY_PREFIX)
-    return "" if key == address else TOPIC_EXCHANGE, key
+    routing_key = address.removeprefix(TOPIC_REPLY_PREFIX)
+    return "" if routing_key == address else TOPIC_EXCHANGE, routing_key
 
 
 def to_correlation_id(data: bytes) -> str:

@@ -32,9 +32,15 @@ class MessagingResources:
     sessions: SessionFactory
     random: Random
     count_call: Callable[..., CountedCall]
-    """Counts a connection as an open call."""
+    """A callback that counts a connection as an open call in the node's call metrics.
+
+    Its result is a context manager, and the connection is counted until that exits.
+    """
     count_refusal: Callable[[str, str], None]
-    """Counts a refusal for the metrics, by its method and reason."""
+    """A callback that counts, for the metrics, an error that was sent to a client.
+
+    Its arguments are the name of the operation and the name of the error's reason.
+    """
     output_scheduler: OutputScheduler = field(default_factory=OutputScheduler)
     held_bytes_by_user: SharedLimit = field(
         default_factory=lambda: SharedLimit(NODE_HELD_BYTES_MAX)

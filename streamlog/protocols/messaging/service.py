@@ -1,4 +1,4 @@
-"""Provides the service of the listeners of one messaging protocol."""
+"""Creates the `Service` that accepts and runs the connections of one messaging protocol."""
 
 from __future__ import annotations
 
@@ -16,29 +16,31 @@ METHOD: Final = "Connection"
 
 
 def create_connection_service(
-    name: str,
-    connect: Callable[[ByteStream], BaseMessagingConnection[Any]],
+    service_name: str,
+    create_connection: Callable[[ByteStream], BaseMessagingConnection[Any]],
     resources: MessagingResources,
-    connections: ConnectionTracker,
+    connection_tracker: ConnectionTracker,
 ) -> Service:
     """Return the `Service` that runs each incoming connection of one messaging protocol.
 
-    `connect` creates the protocol's connection object from the client's byte stream.
+    `create_connection` creates the protocol's connection object from the client's byte stream.
     """
 
     async def serve(
-        create: Callable[[ByteStream], BaseMessagingConnection[Any]], stream: ByteStream
+        connection_factory: Callable[[ByteStream], BaseMessagingConnection[Any]], stream: ByteStream
     ) -> None:
-        connection = create(stream)
+        connection = connection_factory(stream)
         with (
-            connections.tracking(connection),
+            connection_tracker.tracking(connection),
             resources.count_call(connection.metrics_method_label, stream=True),
         ):
             reason = await connection.run()
-        if reason and connections.may_log(stream.call, reason):
+        if reason and connection_tracker.may_log(stream.call, reason):
             connection.log_closed(reason)
         await connection.linger()
         if connection.create_next_protocol_connection is not None:
             await serve(connection.create_next_protocol_connection, stream)
 
-    return Service(name, {}, {METHOD: partial(serve_byte_stream, partial(serve, connect))})
+    return Service(
+        service_name, {}, {METHOD: partial(serve_byte_stream, partial(serve, create_connection))}
+    )

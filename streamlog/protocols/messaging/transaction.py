@@ -33,8 +33,9 @@ class BufferedTransaction:
     ) -> None:
         """Begin a transaction on a channel.
 
-        With `may_split`, a commit that is too large for the hub of MQTT sessions is stored in parts
-        instead of being refused, as `CommitBundle.commit` describes.
+        `holding` limits the memory that the buffered messages and acknowledgements may use. With
+        `may_split`, a commit that is too large for the hub of MQTT sessions is stored in parts instead of
+        being refused, as `CommitBundle.commit` describes.
         """
         self._channel = channel
         self._connection_memory = holding
@@ -61,7 +62,8 @@ class BufferedTransaction:
         """
         new_outcomes = dict.fromkeys(delivery_numbers, outcome)
         self._reserve_memory(
-            ENTRY_OVERHEAD_BYTES * sum(number not in self.outcomes for number in new_outcomes)
+            ENTRY_OVERHEAD_BYTES
+            * sum(delivery_number not in self.outcomes for delivery_number in new_outcomes)
         )
         self.outcomes |= new_outcomes
 
@@ -73,11 +75,13 @@ class BufferedTransaction:
         channel = self._channel
         outcomes = self.outcomes
         acknowledged_numbers = [
-            number for number, outcome in outcomes.items() if outcome == "acknowledged"
+            delivery_number
+            for delivery_number, outcome in outcomes.items()
+            if outcome == "acknowledged"
         ]
         has_committed_all_acks = await self.commit_with_acks({channel: acknowledged_numbers})
-        for outcome, numbers in groupby(outcomes, outcomes.__getitem__):
-            channel.settle(filter(channel.unsettled.__contains__, numbers), outcome)
+        for outcome, delivery_numbers in groupby(outcomes, outcomes.__getitem__):
+            channel.settle(filter(channel.unsettled.__contains__, delivery_numbers), outcome)
         if not has_committed_all_acks or len(acknowledged_numbers) < len(outcomes):
             if channel.is_closed:
                 error_message = "the channel was closed, so some deliveries may return"

@@ -35,7 +35,7 @@ _DISCONNECT_SUBSTITUTE_CODES: Final = {
     MqttReasonCode.BAD_USER_NAME_OR_PASSWORD: MqttReasonCode.NOT_AUTHORIZED,
     MqttReasonCode.SERVER_UNAVAILABLE: MqttReasonCode.SERVER_BUSY,
 }
-"""Substitutes for the reason codes that a DISCONNECT may not carry. `_CONNACK_SUBSTITUTE_CODES` does so for CONNACK."""
+"""Maps the MQTT 5 reason codes that a DISCONNECT may not carry to the codes that are sent instead."""
 _SUBACK_CODES: Final = b"\x00\x01\x02\x11\x83\x87\x8f\x97"
 
 
@@ -47,7 +47,7 @@ class MqttResponseEncoder:
     """
 
     version: int = 0
-    """The protocol level, or 0 while it is unknown."""
+    """The client's MQTT protocol level: 3 for MQTT 3.1, 4 for 3.1.1, 5 for MQTT 5, or 0 if unknown."""
     packet_bytes_max: int = 1 << 32
     wants_reason_strings: bool = True
 
@@ -163,23 +163,24 @@ class ResponseSequencer:
         self._unsent_responses_by_position = dict[int, bytes]()
         self._response_sent_wakeup: Wakeup | None = None
         self.request_count = self.response_count = 0
-        """`request_count` counts the requests, and `response_count` the responses.
+        """How many packets that need a response have arrived, and how many responses have been sent.
 
-        The connection increments `request_count` for each request, which gives the request its position.
+        The connection increments `request_count` for each such packet. The new value is the `position` that
+        it later passes to `send_in_order` with the response.
         """
 
-    def send_in_order(self, position: int, data: bytes) -> None:
-        """Send the response to request number `position`, once all earlier responses have been sent."""
-        self._unsent_responses_by_position[position] = data
+    def send_in_order(self, request_number: int, encoded_response: bytes) -> None:
+        """Send the response to request number `request_number`, once all earlier responses have been sent."""
+        self._unsent_responses_by_position[request_number] = encoded_response
         while self.response_count + 1 in self._unsent_responses_by_position:
             self.response_count += 1
             self._output.add(self._unsent_responses_by_position.pop(self.response_count))
         if self._response_sent_wakeup is not None:
             self._response_sent_wakeup.notify()
 
-    async def wait_for_unanswered_at_most(self, count: int) -> None:
+    async def wait_for_unanswered_at_most(self, unanswered_count_max: int) -> None:
         """Wait until no more than this many requests are unanswered."""
-        while self.request_count - self.response_count > count:
+        while self.request_count - self.response_count > unanswered_count_max:
             self._response_sent_wakeup = Wakeup()
             await self._response_sent_wakeup.wait()
         self._response_sent_wakeup = None

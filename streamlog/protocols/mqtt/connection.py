@@ -51,11 +51,17 @@ from streamlog.protocols.mqtt.requests import FIELDS_BYTES_MAX
 SERVICE: Final = "MQTT"
 PACKET_BYTES_MAX: Final = BODY_BYTES_MAX
 V3_IN_FLIGHT_MAX: Final = 100
-"""The most unacknowledged deliveries for a client that cannot name a Receive Maximum."""
+"""The most unacknowledged QoS 1 and 2 deliveries for an MQTT 3 client.
+
+Unlike MQTT 5 clients, it cannot set that limit itself with Receive Maximum.
+"""
 UNANSWERED_MAX: Final = 2 * RECEIVE_MAX
 """The node stops reading from a client while this many of its packets wait for their responses."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each packet counts as WORK_PER_PACKET more."""
+"""How many bytes of packets an MQTT connection handles before it yields to the event loop.
+
+Each packet counts as its size plus WORK_PER_PACKET.
+"""
 WORK_PER_PACKET: Final = 256
 _UNLIMITED: Final = 0xFFFFFFFF
 _CONNACK_LIMITS: Final = {
@@ -69,10 +75,10 @@ _OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"GE": "WebSocket or HTTP", b"AM"
 _LOG = logging.getLogger(__name__)
 
 
-def create_service(resources: MessagingResources, connections: ConnectionTracker) -> Service:
+def create_service(resources: MessagingResources, connection_tracker: ConnectionTracker) -> Service:
     """Return the service that handles each connection to a node's MQTT listeners."""
-    connect = partial(MqttConnection, MqttNodeState(resources, connections))
-    return create_connection_service(SERVICE, connect, resources, connections)
+    create_connection = partial(MqttConnection, MqttNodeState(resources, connection_tracker))
+    return create_connection_service(SERVICE, create_connection, resources, connection_tracker)
 
 
 class MqttConnection(BaseMessagingConnection[MqttError]):
@@ -109,14 +115,14 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         self._is_connected = self._has_persistent_session = self._is_bridge = False
 
     async def _serve(self) -> None:
-        flow = (await self._handle_connect()).flow
+        flow_control = (await self._handle_connect()).flow
         buffer = self._stream.buffer
         sequencer = self._response_sequencer
-        work = 0
+        work_bytes = 0
         may_publish = False
         while self._close_reason is None:
             if len(buffer) < 2:
-                work = 0
+                work_bytes = 0
                 may_publish = False
                 if not await self._wait_for_bytes(2):
                     break
@@ -131,8 +137,8 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                 if sequencer.request_count - sequencer.response_count >= UNANSWERED_MAX:
                     await sequencer.wait_for_unanswered_at_most(RECEIVE_MAX)
                     may_publish = False
-                if not (may_publish or flow.may_publish):
-                    await flow.wait_until_may_publish()
+                if not (may_publish or flow_control.may_publish):
+                    await flow_control.wait_until_may_publish()
                 may_publish = True
             if packet_type == PUBLISH:
                 if pending_publish := self._publisher.handle_publish(
@@ -146,9 +152,9 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                 )
                 may_publish = may_publish and packet_type <= PUBCOMP
             del buffer[:body_end]
-            if (work := work + WORK_PER_PACKET + body_end) >= WORK_PER_TURN:
+            if (work_bytes := work_bytes + WORK_PER_PACKET + body_end) >= WORK_PER_TURN:
                 await asyncio.sleep(0)
-                work = 0
+                work_bytes = 0
                 may_publish = False
         await self._wait_until_publishes_answered()  # The will follows the client's last messages.
 
@@ -191,18 +197,20 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         reader = packets.MqttPacketReader(bytes(buffer[body_start:body_end]))
         del buffer[:body_end]
         encoder.version, self._is_bridge = requests.read_protocol_version(reader)
-        connect = requests.read_connect(reader, encoder.version)
-        encoder.packet_bytes_max = connect.properties.get("maximum_packet_size", _UNLIMITED)
-        encoder.wants_reason_strings = connect.properties.get("request_problem_information") != 0
-        requests.check_connect(connect, encoder.version)
-        return connect
+        connect_packet = requests.read_connect(reader, encoder.version)
+        encoder.packet_bytes_max = connect_packet.properties.get("maximum_packet_size", _UNLIMITED)
+        encoder.wants_reason_strings = (
+            connect_packet.properties.get("request_problem_information") != 0
+        )
+        requests.check_connect(connect_packet, encoder.version)
+        return connect_packet
 
     async def _handle_connect(self) -> MessagingSession:
         """Handle CONNECT: log the client in, attach it to its session, and send CONNACK."""
-        connect = await self._read_connect()
+        connect_packet = await self._read_connect()
         encoder = self._encoder
         connack_properties = packets.Properties(_CONNACK_LIMITS)
-        client_id = self._client_id = connect.client_id
+        client_id = self._client_id = connect_packet.client_id
         if not client_id:
             client_id = f"auto-{UUID(int=self._resources.random.getrandbits(128))}"
             connack_properties["assigned_client_identifier"] = self._client_id = client_id
@@ -211,42 +219,48 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
                 f"CONNACK does not fit in the Maximum Packet Size of {encoder.packet_bytes_max}"
             )
             raise MqttError(MqttReasonCode.PACKET_TOO_LARGE, error_message)
-        session_options = self._session_options(connect)
+        session_options = self._session_options(connect_packet)
         self._hang_up_if_client_left()
-        vhost = await self._log_in_as(connect.user, connect.password, client_id)
-        details = {
+        vhost = await self._log_in_as(connect_packet.user, connect_packet.password, client_id)
+        connection_details = {
             "protocol": requests.VERSION_NAMES[encoder.version],
             "name": client_id,
             "client": "",
         }
-        session = await self._open_session(vhost, details)
+        session = await self._open_session(vhost, connection_details)
         self._hang_up_if_client_left()
-        client = self._client = await session.connect_to_hub(client_id, self, session_options)
-        self._output.add(encoder.encode_connack(connack_properties, is_resumed=client.is_resumed))
-        aliases_max = min(connect.properties.get("topic_alias_maximum", 0), TOPIC_ALIASES_MAX)
-        self._deliverer = MqttDeliverer(client, encoder, self._output, aliases_max)
+        hub_connection = self._client = await session.connect_to_hub(
+            client_id, self, session_options
+        )
+        self._output.add(
+            encoder.encode_connack(connack_properties, is_resumed=hub_connection.is_resumed)
+        )
+        aliases_max = min(
+            connect_packet.properties.get("topic_alias_maximum", 0), TOPIC_ALIASES_MAX
+        )
+        self._deliverer = MqttDeliverer(hub_connection, encoder, self._output, aliases_max)
         self._publisher = MqttPublisher(
             self._node_state,
             self.call,
             client_id,
-            client,
+            hub_connection,
             encoder,
             self._response_sequencer,
             self.end,
         )
-        self._pings = PingResponder(self._stream, self._output, connect.keep_alive_s)
+        self._pings = PingResponder(self._stream, self._output, connect_packet.keep_alive_s)
         self._is_connected = True
         self._has_persistent_session = session_options.expiry_s > 0
-        self._keep_alive_s = connect.keep_alive_s
+        self._keep_alive_s = connect_packet.keep_alive_s
         self.on_deliveries_ready()
         return session
 
-    def _session_options(self, connect: requests.ConnectPacket) -> ConnectOptions:
+    def _session_options(self, connect_packet: requests.ConnectPacket) -> ConnectOptions:
         will = None
-        connect_properties = connect.properties
-        is_clean = connect.clean_start
-        if connect.will is not None:
-            flags, properties, topic, body = connect.will
+        connect_properties = connect_packet.properties
+        is_clean = connect_packet.clean_start
+        if connect_packet.will is not None:
+            flags, properties, topic, body = connect_packet.will
             envelope = to_envelope(self._client_id, flags, topic, properties)
             will = LastWill(envelope, body, properties.get("will_delay", 0))
         if self._encoder.version < 5:
@@ -382,8 +396,8 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         else:
             self._output.add(self._encoder.encode_connack_error(refusal))
 
-    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
-        if 0 < 1_500 * self._keep_alive_s <= client_ms:
+    def _check_heartbeats(self, client_silence_ms: float, node_silence_ms: float) -> None:
+        if 0 < 1_500 * self._keep_alive_s <= client_silence_ms:
             error_message = (
                 f"the client sent nothing for 1.5 times its keep-alive of {self._keep_alive_s} s"
             )
@@ -396,17 +410,17 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
     def log_closed(self, reason: str) -> None:
         listener = self.call.listener
         peer = self.call.peer
-        name = self._client_id
+        client_id = self._client_id
         _LOG.warning(
             "mqtt_connection_closed",
-            extra={"listener": listener, "peer": peer, "client_id": name, "reason": reason},
+            extra={"listener": listener, "peer": peer, "client_id": client_id, "reason": reason},
         )
 
     # The core calls these methods.
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         if self._is_connected:
-            self._publisher.on_confirmed(numbers, refusal)
+            self._publisher.on_confirmed(publish_numbers, refusal)
 
     def on_deliveries_ready(self) -> None:
         if self._is_connected:

@@ -1,6 +1,6 @@
-"""Sends a client its messages, as fast as it reads them.
+"""Sends an MQTT client the messages of its subscriptions, as fast as it reads them.
 
-A message is encoded once for each version, and all its recipients on the node share the result.
+A message is encoded once per MQTT version, and all its recipients on the node share the result.
 """
 
 from __future__ import annotations
@@ -91,13 +91,17 @@ class MqttDeliverer:
             delivery_properties["message_expiry"] = min(max(ceil(remaining_s), 0), 0xFFFFFFFF)
         if delivery.identifiers:
             delivery_properties["subscription_identifier"] = list(delivery.identifiers)
-        choices = [(topic, delivery_properties)]  # A message may fit only without an alias.
+        topic_and_property_variants = [
+            (topic, delivery_properties)
+        ]  # A message may fit only without an alias.
         if (
             alias := self._topic_aliases.get(topic, len(self._topic_aliases) + 1)
         ) <= self._topic_aliases_max:
             topic_field = b"\0\0" if topic in self._topic_aliases else topic
-            choices.insert(0, (topic_field, {**delivery_properties, "topic_alias": alias}))
-        for topic_field, properties in choices:
+            topic_and_property_variants.insert(
+                0, (topic_field, {**delivery_properties, "topic_alias": alias})
+            )
+        for topic_field, properties in topic_and_property_variants:
             encoded_properties = encode_properties(properties) if properties else b""
             packet_head = _encode_packet_head(
                 first_byte,

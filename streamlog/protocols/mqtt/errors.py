@@ -1,4 +1,4 @@
-"""Defines MQTT's reason codes, and chooses one for each refusal of the core."""
+"""Defines MQTT's reason codes, and maps the errors of the messaging core to them."""
 
 from __future__ import annotations
 
@@ -78,11 +78,11 @@ class MqttError(MessagingProtocolError):
         """Convert an error of the messaging core to an MqttError."""
         if isinstance(error, MqttError):
             return error
-        info = error.reason.info
+        reason_info = error.reason.info
         fallback_code = MqttReasonCode.IMPLEMENTATION_SPECIFIC_ERROR
-        if info.code in (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED):
+        if reason_info.code in (errors.PERMISSION_DENIED, errors.UNAUTHENTICATED):
             fallback_code = MqttReasonCode.NOT_AUTHORIZED
-        elif info.retriable or info.indefinite:
+        elif reason_info.retriable or reason_info.indefinite:
             fallback_code = _CODE_BY_MESSAGE.get(
                 error.message.partition(":")[0], MqttReasonCode.SERVER_UNAVAILABLE
             )

@@ -1,7 +1,9 @@
-"""Converts between the topic and properties of a PUBLISH and the core's envelope.
+"""Converts between the topic and properties of an MQTT PUBLISH and the `Envelope` of a message.
 
+The envelope holds the routing key and properties in the form that all protocols share.
 docs/reference/message-properties.md has the mapping. A property that does not map without loss is
-also kept in the envelope's `protocol_details`, in MQTT's own encoding, and MQTT subscribers get that one.
+also kept in the envelope's `protocol_details`, in MQTT's own encoding. MQTT subscribers get that
+original value.
 """
 
 from __future__ import annotations
@@ -90,10 +92,10 @@ def _copy_properties_to_envelope(envelope: Envelope, mqtt_properties: Properties
         content_type
     ):
         properties["content_type"] = content_type
-    if (topic := mqtt_properties.get("response_topic")) is not None:
-        _check_topic(topic)
-        if _is_within_text_limit(TOPIC_REPLY_PREFIX + topic):
-            properties["reply_to"] = TOPIC_REPLY_PREFIX + key_of_topic(topic)
+    if (response_topic := mqtt_properties.get("response_topic")) is not None:
+        _check_topic(response_topic)
+        if _is_within_text_limit(TOPIC_REPLY_PREFIX + response_topic):
+            properties["reply_to"] = TOPIC_REPLY_PREFIX + key_of_topic(response_topic)
     if (correlation_data := mqtt_properties.get("correlation_data")) is not None:
         if _is_within_text_limit(correlation_id := to_correlation_id(correlation_data)):
             properties["correlation_id"] = correlation_id
@@ -124,9 +126,13 @@ def to_mqtt_properties(envelope: Envelope) -> Properties:
     mqtt_properties = Properties()
     if "content_type" in properties:
         mqtt_properties["content_type"] = properties["content_type"]
-    if address := properties.get("reply_to"):
-        exchange, key = parse_reply_address(address)
-        topic = topic_of_key(key) if exchange else QUEUE_REPLY_PREFIX + quote(to_bytes(key))
+    if reply_address := properties.get("reply_to"):
+        exchange, routing_key = parse_reply_address(reply_address)
+        topic = (
+            topic_of_key(routing_key)
+            if exchange
+            else QUEUE_REPLY_PREFIX + quote(to_bytes(routing_key))
+        )
         mqtt_properties["response_topic"] = topic
     if (
         isinstance(correlation_data := headers.get(CORRELATION_HEADER), bytes)

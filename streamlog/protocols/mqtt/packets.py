@@ -55,7 +55,11 @@ PROPERTIES: Final[dict[int, tuple[str, int | str, tuple[int, ...]]]] = {
     0x26: ("user", "pair", tuple(range(16))),
     0x27: ("maximum_packet_size", 4, (CONNECT, CONNACK)),
 }
-"""The name and the kind of each property that a node reads or writes, and the packets it is in."""
+"""The MQTT 5 properties that a node reads or writes, by property identifier.
+
+Each has its name, its field type, and the packet types that may carry it. A field type is an
+integer's size in bytes, or a name such as "text".
+"""
 _PROPERTY_BY_NAME: Final = {
     name: (bytes([key]), kind) for key, (name, kind, _) in PROPERTIES.items()
 }
@@ -101,16 +105,16 @@ class MqttPacketReader:
         self.remaining_bytes -= size
         return self._data[position : position + size]
 
-    def read_field(self, kind: int | str) -> Any:
+    def read_field(self, field_type: int | str) -> Any:
         """Read the next field.
 
-        `kind` is an integer's size in bytes, or "varint", "binary", "text" or "pair" (of two texts).
+        `field_type` is an integer's size in bytes, or "varint", "binary", "text" or "pair" (of two texts).
         """
-        if isinstance(kind, int):
-            return int.from_bytes(self.read_bytes(kind))
-        if kind == "pair":
+        if isinstance(field_type, int):
+            return int.from_bytes(self.read_bytes(field_type))
+        if field_type == "pair":
             return self.read_field("text"), self.read_field("text")
-        if kind == "varint":
+        if field_type == "varint":
             value, end = decode_varint(
                 self._data, position := len(self._data) - self.remaining_bytes
             )
@@ -120,27 +124,27 @@ class MqttPacketReader:
                 )
             return value
         data = self.read_bytes(int.from_bytes(self.read_bytes(2)))
-        return decode_text(data) if kind == "text" else data
+        return decode_text(data) if field_type == "text" else data
 
     def read_properties(self, packet_type: int) -> Properties:
         """Read a length-prefixed MQTT 5 property list, and check that it suits this type of packet."""
         reader = MqttPacketReader(self.read_bytes(self.read_field("varint")))
         properties = Properties()
         while reader.remaining_bytes:
-            name, kind, allowed_packet_types = PROPERTIES.get(
+            name, field_type, allowed_packet_types = PROPERTIES.get(
                 property_id := reader.read_field(1), ("", "", ())
             )
             if packet_type not in allowed_packet_types:
                 raise malformed_error(
                     f"the property {property_id:#04x} is not allowed in this packet"
                 )
-            value = reader.read_field(kind)
+            value = reader.read_field(field_type)
             if name == "user":
                 properties.setdefault(name, []).append(value)
                 check_item_count("user properties", len(properties[name]))
             elif name in properties:
                 raise protocol_error(f"the property {name} occurs twice")
-            elif (kind == 1 and value > 1) or (not value and name in _NONZERO_PROPERTIES):
+            elif (field_type == 1 and value > 1) or (not value and name in _NONZERO_PROPERTIES):
                 raise protocol_error(f"the property {name} must not be {value}")
             else:
                 properties[name] = value
@@ -170,15 +174,15 @@ def encode_varint(value: int) -> bytes:
     )
 
 
-def encode_field(kind: int | str, value: Any) -> bytes:
+def encode_field(field_type: int | str, value: Any) -> bytes:
     """Encode a field. Text from other protocols is made valid for MQTT, and cut off if necessary."""
-    if isinstance(kind, int):
-        return int.to_bytes(value, kind)
-    if kind == "pair":
+    if isinstance(field_type, int):
+        return int.to_bytes(value, field_type)
+    if field_type == "pair":
         return encode_field("text", value[0]) + encode_field("text", value[1])
-    if kind == "varint":
+    if field_type == "varint":
         return encode_varint(value)
-    if kind == "text":
+    if field_type == "text":
         value = value.replace("\0", "?").encode(errors="replace")[:0xFFFF]
         value = value.decode(errors="ignore").encode()
     return len(value).to_bytes(2) + bytes(value)
@@ -188,9 +192,9 @@ def encode_properties(properties: Properties) -> bytes:
     """Encode MQTT 5 properties, without the length prefix that precedes them in a packet."""
     parts = []
     for name, value in properties.items():
-        property_id, kind = _PROPERTY_BY_NAME[name]
+        property_id, field_type = _PROPERTY_BY_NAME[name]
         for single_value in value if isinstance(value, list) else [value]:
-            parts += [property_id, encode_field(kind, single_value)]
+            parts += [property_id, encode_field(field_type, single_value)]
     return b"".join(parts)
 
 

@@ -17,7 +17,10 @@ from streamlog.protocols.mqtt.errors import MqttError
 
 PACKETS_PER_SWEEP: Final = 250
 UNASKED_PINGRESP_INTERVAL_MS: Final = 4_000
-"""While a ping could be hidden in unread input, the node sends a PINGRESP at least this often."""
+"""The longest interval between PINGRESP packets that the node sends without having seen a PINGREQ.
+
+It sends them while it is not reading the client's input, which could contain a PINGREQ.
+"""
 _PINGRESP: Final = packets.encode_packet(packets.PINGRESP, b"")
 
 
@@ -53,7 +56,8 @@ class PingResponder:
     def answer_queued_pings(self, *, is_waiting: bool) -> None:
         """Answer PINGREQs that are stuck in the input buffer behind a packet that is still waiting.
 
-        The connection calls this periodically. It acts from the second call in a row with `is_waiting`.
+        The connection calls this periodically, with `is_waiting` set while it is blocked on a packet. Pings
+        are answered only once `is_waiting` was set in at least two consecutive calls.
         """
         self._current_packet_wait_ms = (
             self._current_packet_wait_ms + SWEEP_INTERVAL_MS if is_waiting else 0

@@ -36,7 +36,7 @@ from streamlog.protocols.mqtt.requests import CLIENT_REASON_CODES, split_publish
 RECEIVE_MAX: Final = 1_024
 """The most QoS 1 and 2 messages that a client may have in flight."""
 TOPIC_ALIASES_MAX: Final = 16
-"""The most topic aliases in each direction."""
+"""The most MQTT 5 topic aliases that the client, and separately the node, may set on one connection."""
 _ALIASED_TOPIC_BYTES_MAX: Final = 1_024
 _TEMPORARY_CODES: Final = (
     MqttReasonCode.SERVER_UNAVAILABLE,
@@ -92,9 +92,16 @@ class MqttPublisher:
         self._end_connection = end
         self._topic_aliases: dict[int, bytes] = {}
         self._unconfirmed_qos1_messages: dict[int, tuple[int, int, int]] = {}
-        """The response position, packet id and success code of each QoS 1 message, by its number."""
+        """The QoS 1 messages that are not stored yet, by the messaging core's publish number.
+
+        Each has the position of its PUBACK in the order of responses, its packet id, and the reason code to
+        send once it is stored.
+        """
         self._unreleased_packet_ids: dict[int, None] = {}
-        """The packet ids of the QoS 2 messages that count against Receive Maximum."""
+        """The packet ids of the client's QoS 2 messages for which no PUBREL has arrived yet.
+
+        They count against Receive Maximum, and so are tracked only for MQTT 5.
+        """
 
     def handle_publish(self, flags: int, data: bytes) -> Awaitable[None] | None:
         """Handle a PUBLISH. If this returns an awaitable, await it before handling the next packet."""
@@ -107,12 +114,12 @@ class MqttPublisher:
         )
         if qos:
             sequencer.request_count += 1
-            is_full = (
+            is_at_receive_maximum = (
                 is_v5
                 and len(self._unconfirmed_qos1_messages) + len(self._unreleased_packet_ids)
                 >= RECEIVE_MAX
             )
-            if is_full and (qos == 1 or packet_id not in self._unreleased_packet_ids):
+            if is_at_receive_maximum and (qos == 1 or packet_id not in self._unreleased_packet_ids):
                 error_message = (
                     f"the client has more than {RECEIVE_MAX:,} messages in flight (Receive Maximum)"
                 )
@@ -134,12 +141,12 @@ class MqttPublisher:
                 return self._publish_resent_qos1_message(
                     sequencer.request_count, packet_id, envelope, body
                 )
-            code = _SUCCESS_CODE_BY_IS_ROUTED[publisher.publish(envelope, body)]
+            success_code = _SUCCESS_CODE_BY_IS_ROUTED[publisher.publish(envelope, body)]
             if qos:
                 self._unconfirmed_qos1_messages[publisher.published_count] = (
                     sequencer.request_count,
                     packet_id,
-                    code,
+                    success_code,
                 )
         except (MqttError, StreamlogError) as error:
             if (refusal := MqttError.from_error(error)).code in (
@@ -153,15 +160,21 @@ class MqttPublisher:
         return None
 
     async def _publish_resent_qos1_message(
-        self, position: int, packet_id: int, envelope: Envelope, body: bytes
+        self, response_position: int, packet_id: int, envelope: Envelope, body: bytes
     ) -> None:
         publisher = self._client.publisher
         try:
-            code = _SUCCESS_CODE_BY_IS_ROUTED[await publisher.publish_repeated(envelope, body)]
+            success_code = _SUCCESS_CODE_BY_IS_ROUTED[
+                await publisher.publish_repeated(envelope, body)
+            ]
         except StreamlogError as error:
-            self._refuse_message(1, position, packet_id, MqttError.from_error(error))
+            self._refuse_message(1, response_position, packet_id, MqttError.from_error(error))
         else:
-            self._unconfirmed_qos1_messages[publisher.published_count] = position, packet_id, code
+            self._unconfirmed_qos1_messages[publisher.published_count] = (
+                response_position,
+                packet_id,
+                success_code,
+            )
 
     def _resolve_topic_alias(
         self, topic: bytes, encoded_properties: bytes
@@ -193,33 +206,38 @@ class MqttPublisher:
             raise protocol_error(f"the topic alias {alias} has not been set on this connection")
         return self._topic_aliases[alias], decoded_properties
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         """Handle the news that QoS 0 and 1 messages were stored or rejected, and send any PUBACKs."""
-        for number in numbers:
-            position, packet_id, code = self._unconfirmed_qos1_messages.pop(number, (0, 0, 0))
+        for publish_number in publish_numbers:
+            response_position, packet_id, success_code = self._unconfirmed_qos1_messages.pop(
+                publish_number, (0, 0, 0)
+            )
             if refusal is not None:
                 self._refuse_message(
-                    1 if position else 0, position, packet_id, MqttError.from_error(refusal)
+                    1 if response_position else 0,
+                    response_position,
+                    packet_id,
+                    MqttError.from_error(refusal),
                 )
-            elif position:
+            elif response_position:
                 self._response_sequencer.send_in_order(
-                    position, self._encoder.encode_ack(PUBACK, packet_id, code)
+                    response_position, self._encoder.encode_ack(PUBACK, packet_id, success_code)
                 )
 
     def _publish_exactly_once(
-        self, position: int, packet_id: int, envelope: Envelope, body: bytes
+        self, response_position: int, packet_id: int, envelope: Envelope, body: bytes
     ) -> None:
         def stored(refusal: StreamlogError | None) -> None:
             if refusal is None:
                 self._response_sequencer.send_in_order(
-                    position, self._encoder.encode_ack(PUBREC, packet_id, code)
+                    response_position, self._encoder.encode_ack(PUBREC, packet_id, success_code)
                 )
             else:
-                self._refuse_message(2, position, packet_id, MqttError.from_error(refusal))
+                self._refuse_message(2, response_position, packet_id, MqttError.from_error(refusal))
 
         if self._encoder.version == 5:
             self._unreleased_packet_ids[packet_id] = None
-        code = _SUCCESS_CODE_BY_IS_ROUTED[
+        success_code = _SUCCESS_CODE_BY_IS_ROUTED[
             self._client.publish_exactly_once(packet_id, envelope, body, stored)
         ]
 
@@ -232,13 +250,15 @@ class MqttPublisher:
             partial(self._send_pubcomp, self._response_sequencer.request_count, packet_id),
         )
 
-    def _send_pubcomp(self, position: int, packet_id: int, was_known: bool) -> None:
+    def _send_pubcomp(self, response_position: int, packet_id: int, was_known: bool) -> None:
         code = MqttReasonCode.SUCCESS if was_known else MqttReasonCode.PACKET_IDENTIFIER_NOT_FOUND
         self._response_sequencer.send_in_order(
-            position, self._encoder.encode_ack(PUBCOMP, packet_id, code)
+            response_position, self._encoder.encode_ack(PUBCOMP, packet_id, code)
         )
 
-    def _refuse_message(self, qos: int, position: int, packet_id: int, error: MqttError) -> None:
+    def _refuse_message(
+        self, qos: int, response_position: int, packet_id: int, error: MqttError
+    ) -> None:
         """Tell the client that its message was rejected, with a reason code in the PUBACK or PUBREC.
 
         The connection is closed instead before MQTT 5, and for a temporary error, so that the client
@@ -258,7 +278,8 @@ class MqttPublisher:
             code = code if code in CLIENT_REASON_CODES[PUBACK] else MqttReasonCode.UNSPECIFIED_ERROR
             packet_type = PUBACK if qos == 1 else PUBREC
             self._response_sequencer.send_in_order(
-                position, self._encoder.encode_ack(packet_type, packet_id, code, error_message)
+                response_position,
+                self._encoder.encode_ack(packet_type, packet_id, code, error_message),
             )
         if self._node_state.connections.may_log(call, code.name):
             _LOG.warning(

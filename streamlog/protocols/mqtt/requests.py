@@ -98,17 +98,17 @@ def read_connect(reader: MqttPacketReader, version: int) -> ConnectPacket:
     return ConnectPacket(bool(flags & 2), keep_alive_s, properties, client_id, will, user, password)
 
 
-def check_connect(connect: ConnectPacket, version: int) -> None:
+def check_connect(connect_packet: ConnectPacket, version: int) -> None:
     """Raise MqttError if a CONNECT asks for enhanced authentication, or has an invalid client id."""
-    if "authentication_method" in connect.properties:
+    if "authentication_method" in connect_packet.properties:
         error_message = (
             "enhanced authentication is not supported; send a password or a token as the password"
         )
         raise MqttError(MqttReasonCode.BAD_AUTHENTICATION_METHOD, error_message)
-    if "authentication_data" in connect.properties:
+    if "authentication_data" in connect_packet.properties:
         raise protocol_error("CONNECT has authentication data, but no authentication method")
-    min_bytes = 0 if version == 5 or (version == 4 and connect.clean_start) else 1
-    if not min_bytes <= (size := len(connect.client_id.encode())) <= NAME_BYTES_MAX:
+    min_bytes = 0 if version == 5 or (version == 4 and connect_packet.clean_start) else 1
+    if not min_bytes <= (size := len(connect_packet.client_id.encode())) <= NAME_BYTES_MAX:
         error_message = f"the client id has {size} bytes, and this session needs {min_bytes} to {NAME_BYTES_MAX}"
         raise MqttError(MqttReasonCode.CLIENT_IDENTIFIER_NOT_VALID, error_message)
 
@@ -181,29 +181,35 @@ def decode_filters(
     filters = list[SubscribeOptions | MqttError]()
     properties = reader.read_properties(packet_type) if version == 5 else {}
     while reader.remaining_bytes:
-        text = reader.read_field("text")
-        options = reader.read_field(1) if packet_type == packets.SUBSCRIBE else 0
-        if options > (0x3F if version == 5 else 2):
-            raise malformed_error(f"the subscription options {options:#04x} use reserved bits")
-        filters.append(_parse_filter(text, options, properties.get("subscription_identifier", 0)))
+        filter_text = reader.read_field("text")
+        options_byte = reader.read_field(1) if packet_type == packets.SUBSCRIBE else 0
+        if options_byte > (0x3F if version == 5 else 2):
+            raise malformed_error(f"the subscription options {options_byte:#04x} use reserved bits")
+        filters.append(
+            _parse_filter(filter_text, options_byte, properties.get("subscription_identifier", 0))
+        )
         check_item_count("topic filters", len(filters))
     if not filters:
         raise protocol_error("a SUBSCRIBE or UNSUBSCRIBE needs at least one topic filter")
     return filters
 
 
-def with_bridge_options(topic_filter: SubscribeOptions) -> SubscribeOptions:
+def with_bridge_options(subscription_options: SubscribeOptions) -> SubscribeOptions:
     """Return a subscription with the options for an MQTT bridge: No Local and Retain As Published.
 
     A shared subscription does not get No Local, which MQTT forbids for it.
     """
-    return topic_filter._replace(no_local=not topic_filter.group, retain_as_published=True)
+    return subscription_options._replace(
+        no_local=not subscription_options.group, retain_as_published=True
+    )
 
 
-def _parse_filter(topic_filter: str, options: int, identifier: int) -> SubscribeOptions | MqttError:
-    qos = options & 3
-    no_local = bool(options & 4)
-    retain_handling = options >> 4
+def _parse_filter(
+    topic_filter: str, options_byte: int, subscription_identifier: int
+) -> SubscribeOptions | MqttError:
+    qos = options_byte & 3
+    no_local = bool(options_byte & 4)
+    retain_handling = options_byte >> 4
     share_name = ""
     if 3 in (qos, retain_handling):
         raise protocol_error("the QoS and the retain handling of a subscription must be 0, 1 or 2")
@@ -225,5 +231,11 @@ def _parse_filter(topic_filter: str, options: int, identifier: int) -> Subscribe
     except StreamlogError as error:
         raise malformed_error(error.message) from error
     return SubscribeOptions(
-        pattern, share_name, qos, no_local, bool(options & 8), retain_handling, identifier
+        pattern,
+        share_name,
+        qos,
+        no_local,
+        bool(options_byte & 8),
+        retain_handling,
+        subscription_identifier,
     )

@@ -52,7 +52,7 @@ class AccessService:
         )
 
     @property
-    def _access_entries(self) -> Mapping[str, AccessEntry]:
+    def _users_and_permissions_by_key(self) -> Mapping[str, AccessEntry]:
         return {} if self._view.state is None else self._view.state.access
 
     async def who_am_i(self, call: IncomingCall, _: pb.WhoAmIRequest) -> pb.WhoAmIResponse:
@@ -73,7 +73,7 @@ class AccessService:
         """
         page_size = effective_page_size(request.page_size, ENTRIES_PER_CALL_MAX)
         last_listed_key = decode_token(request.page_token, "DescribeAccess") or ""
-        entries = self._access_entries
+        entries = self._users_and_permissions_by_key
         remaining_keys = sorted(key for key in entries if key > last_listed_key)
         return pb.DescribeAccessResponse(
             entries=_to_proto_without_secrets(entries[key] for key in remaining_keys[:page_size]),
@@ -108,9 +108,9 @@ class AccessService:
         if isinstance(call.permit, UserPermit) and not request.force:
             identity = call.permit.identity
             command = replace(command, caller=identity.user, caller_roles=identity.given_roles)
-        change, offset = await self._cluster.operations.alter_access(command)
+        change, metadata_offset = await self._cluster.operations.alter_access(command)
         unconfirmed_node_ids = (
-            [] if request.validate_only else await self._cluster.await_metadata(offset)
+            [] if request.validate_only else await self._cluster.await_metadata(metadata_offset)
         )
         return pb.AlterAccessResponse(
             added=_to_proto_without_secrets(change.added),
@@ -132,11 +132,11 @@ class AccessService:
         resource_type = ResourceType(request.resource_type)
         policy = self._view.policy
         user = request.user
-        name = request.name
+        resource_name = request.name
         if user:
-            check_user_exists(self._access_entries, user)
+            check_user_exists(self._users_and_permissions_by_key, user)
         decisions = (
-            policy.decide(principals, operation, resource_type, name)
+            policy.decide(principals, operation, resource_type, resource_name)
             for principals in (
                 [policy.principals_of(user)] if user else policy.all_principal_sets()
             )

@@ -78,32 +78,48 @@ class NativeApi:
         self._settings = settings
         self._tasks = TaskOwner(log_task_failure)
         self._handlers = handlers = HandlerFactory()
-        metadata = MetadataService(settings, view, raft)
-        self._metric_history = MetricHistory(metadata, view, clock)
+        metadata_service = MetadataService(settings, view, raft)
+        self._metric_history = MetricHistory(metadata_service, view, clock)
         self._metric_history.queue_sampler.get_running_queues = queues.coordinators.running_queues
         counters.metric_history_row_of = self._metric_history.current_traffic_counters
-        groups = GroupService(node_id, consumer_groups, data.partitions, raft, view, counters)
-        self.group_coordinators = groups.routing
+        group_service = GroupService(
+            node_id, consumer_groups, data.partitions, raft, view, counters
+        )
+        self.group_coordinators = group_service.routing
         self.group_watch = GroupMonitor(
             consumer_groups, GroupLagReader(data.leader_calls), view, clock
         )
-        produce = ProduceService(settings, data, clock, transactions.writes)
-        fetch = FetchService(data, lambda: store.appended_bytes)
-        recorder = ErasureRecorder(view, data.leader_calls, erasures, clock)
-        erasure = ErasureService(
-            settings, ports, view, metadata, data, store, queues.evict_topic, recorder
+        produce_service = ProduceService(settings, data, clock, transactions.writes)
+        fetch_service = FetchService(data, lambda: store.appended_bytes)
+        erasure_recorder = ErasureRecorder(view, data.leader_calls, erasures, clock)
+        erasure_service = ErasureService(
+            settings,
+            ports,
+            view,
+            metadata_service,
+            data,
+            store,
+            queues.evict_topic,
+            erasure_recorder,
         )
-        log = log_service(
-            handlers, settings, cluster, data.partitions, metadata, produce, fetch, erasure
-        )
-        admin = admin_service(
+        log_grpc_service = log_service(
             handlers,
-            metadata,
-            TopicService(cluster, metadata, messaging.core.hosts.check_unowned),
-            OperationsService(node_id, cluster, metadata, raft, ports.worker),
+            settings,
+            cluster,
+            data.partitions,
+            metadata_service,
+            produce_service,
+            fetch_service,
+            erasure_service,
+        )
+        admin_grpc_service = admin_service(
+            handlers,
+            metadata_service,
+            TopicService(cluster, metadata_service, messaging.core.hosts.check_unowned),
+            OperationsService(node_id, cluster, metadata_service, raft, ports.worker),
             ReplicaService(
                 node_id,
-                metadata,
+                metadata_service,
                 view,
                 raft,
                 ports.disk,
@@ -113,15 +129,21 @@ class NativeApi:
                 clock,
                 data.tiering.status,
             ),
-            RecoveryService(settings, metadata, view, raft),
+            RecoveryService(settings, metadata_service, view, raft),
             self._metric_history,
         )
-        schemas = SchemaService(view, data.leader_calls, registry)
-        data.appender.schemas = validator = SchemaValidator(schemas, ports.worker, self._tasks)
-        self.records = RecordService(
-            settings, replace(ports, clock=clock), [log, admin], view, validator
+        schema_service = SchemaService(view, data.leader_calls, registry)
+        data.appender.schemas = validator = SchemaValidator(
+            schema_service, ports.worker, self._tasks
         )
-        sources = (
+        self.records = RecordService(
+            settings,
+            replace(ports, clock=clock),
+            [log_grpc_service, admin_grpc_service],
+            view,
+            validator,
+        )
+        backed_up_coordinators = (
             consumer_groups,
             queues.coordinators,
             queues.schedules,
@@ -130,13 +152,13 @@ class NativeApi:
             messaging.core.catalog_replicas,
             messaging.core.session_replicas,
         )
-        cuts = BackupCutTaker(
+        cut_taker = BackupCutTaker(
             cluster,
             data.leader_calls,
             clock,
             ports.random,
             transactions,
-            sources,
+            backed_up_coordinators,
             queues.topic_access.trim_holds,
         )
         restorer = StateRestorer(
@@ -146,30 +168,38 @@ class NativeApi:
             messaging, raft, data.leader_calls, ports.network
         )
         self.services = [
-            log,
-            admin,
-            groups.service(handlers),
+            log_grpc_service,
+            admin_grpc_service,
+            group_service.service(handlers),
             TransactionService(
-                node_id, view, raft, clock, transactions, groups.routing, consumer_groups.catalogs
+                node_id,
+                view,
+                raft,
+                clock,
+                transactions,
+                group_service.routing,
+                consumer_groups.catalogs,
             ).service(handlers),
             AccessService(cluster, settings.current.authentication, login).service(handlers),
             self.records.service(handlers),
             *queues.services(handlers),
-            schemas.service(handlers),
+            schema_service.service(handlers),
             TransactionAdminService(view, data, transactions, consumer_groups, clock).service(
                 handlers
             ),
-            BackupService(view, data.partitions, ports.worker, cuts, restorer).service(handlers),
+            BackupService(view, data.partitions, ports.worker, cut_taker, restorer).service(
+                handlers
+            ),
             *self._messaging_service.services(handlers),
             *data.services(handlers),
         ]
 
     def start(self) -> None:
         """Start accepting gRPC calls. Call this only after the node has loaded the cluster metadata."""
-        surveys = run_periodically(
+        periodic_sampling = run_periodically(
             self._sample_group_and_queue_metrics, lambda: self._settings.current.groups_survey_ms
         )
-        self._tasks.start(surveys, "lag and alarms of groups")
+        self._tasks.start(periodic_sampling, "lag and alarms of groups")
         self.records.start()
         self._handlers.start_accepting()
 

@@ -116,7 +116,7 @@ class MetadataService(CallerBoundService):
 
     def topic_metadata(self, topic: Topic) -> log_service_pb2.TopicMetadata:
         """Describe a topic, with the leaders that this node knows."""
-        message = log_service_pb2.TopicMetadata(
+        topic_metadata = log_service_pb2.TopicMetadata(
             name=topic.name,
             topic_id=topic.topic_id,
             routing=log_service_pb2.Routing(
@@ -128,10 +128,10 @@ class MetadataService(CallerBoundService):
             compacted=topic.config.is_compacted,
         )
         live_node_ids = self._host.live_nodes()
-        for number, partition in enumerate(topic.partitions):
+        for partition_number, partition in enumerate(topic.partitions):
             leader = known_leader(self._host, self._node_id, partition.group_id, live_node_ids)
-            message.partitions.add(
-                partition=number,
+            topic_metadata.partitions.add(
+                partition=partition_number,
                 leader_node_id=0 if leader is None else leader.node_id,
                 leader_term=0 if leader is None else leader.term,
                 replica_node_ids=[replica.node_id for replica in partition.replicas],
@@ -139,7 +139,7 @@ class MetadataService(CallerBoundService):
                 moving=partition.moving,
                 leaving_node_ids=[replica.node_id for replica in partition.leaving],
             )
-        return message
+        return topic_metadata
 
     def _describe_nodes(self) -> list[log_service_pb2.Node]:
         live_node_ids = self._host.live_nodes()
@@ -192,7 +192,7 @@ def _record_age_max_ms(config: TopicConfig) -> int:
 
     Return 0 if there is no such limit.
     """
-    keeps_all = (
+    has_no_age_limit = (
         config.effective_retention_ms == UNLIMITED or config.message_timestamp_type == "append"
     )
-    return 0 if keeps_all else config.effective_retention_ms
+    return 0 if has_no_age_limit else config.effective_retention_ms

@@ -1,6 +1,7 @@
-"""Serves TransactionService. Each transaction has its own epoch, which fences its late requests.
+"""Serves the gRPC TransactionService, with which native producers commit and abort transactions.
 
-`log.transactional` handles the batches of a transaction.
+Each transaction gets a new producer epoch, so late requests of an earlier one are refused.
+The `log.transactional` module handles the batches that are produced within a transaction.
 """
 
 from __future__ import annotations
@@ -64,10 +65,10 @@ class TransactionService:
     async def _find_coordinator(
         self, call: IncomingCall, request: pb.FindTransactionCoordinatorRequest
     ) -> pb.FindTransactionCoordinatorResponse:
-        _, number, group_id = await self._transaction_coordinator_routing.locate(
+        _, partition_number, group_id = await self._transaction_coordinator_routing.locate(
             request.transactional_id
         )
-        response = pb.FindTransactionCoordinatorResponse(partition=number)
+        response = pb.FindTransactionCoordinatorResponse(partition=partition_number)
         leader = known_leader(self._host, self._node_id, group_id)
         if leader is not None and (address := self._view.address_of(leader.node_id, call.listener)):
             response.leader_node_id, response.leader_term = leader.node_id, leader.term
@@ -120,7 +121,9 @@ class TransactionService:
     ) -> pb.EndTransactionResponse:
         transactional_id = request.transactional_id
         producer = _required_producer(request)
-        successor = await self._transaction_coordinator_routing.for_listener(call.listener).call(
+        producer_with_next_epoch = await self._transaction_coordinator_routing.for_listener(
+            call.listener
+        ).call(
             transactional_id,
             lambda coordinator: coordinator.end_transaction(
                 transactional_id, producer, commit=request.commit, new_epoch=True
@@ -128,7 +131,9 @@ class TransactionService:
         )
         # A producer that was replaced still learns its outcome, but gets no other epoch.
         return pb.EndTransactionResponse(
-            next=None if successor == producer else _epoch_to_proto(successor)
+            next=None
+            if producer_with_next_epoch == producer
+            else _epoch_to_proto(producer_with_next_epoch)
         )
 
 

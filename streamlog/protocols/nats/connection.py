@@ -35,8 +35,11 @@ PING_INTERVAL_MS: Final = 120_000
 UNANSWERED_PINGS_MAX: Final = 2
 """A silent client gets a PING every PING_INTERVAL_MS, and is disconnected if it ignores this many."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each operation counts as WORK_PER_OPERATION more."""
-WORK_PER_OPERATION: Final = 256
+"""How many bytes of input a connection handles before it yields to the event loop.
+
+Each operation counts as OPERATION_COST_BYTES bytes, in addition to its size.
+"""
+OPERATION_COST_BYTES: Final = 256
 
 _OK: Final = b"+OK\r\n"
 _LOG = logging.getLogger(__name__)
@@ -98,7 +101,7 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
 
     async def _serve(self) -> None:
         buffer = self._stream.buffer
-        work = 0
+        bytes_since_yield = 0
         listener_name = self.call.listener
         listener = next(
             candidate
@@ -125,8 +128,10 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
                 await self._wait_for_large_frame(operation.end)
             await self._handle_operation(self._pubsub, operation)
             del buffer[: operation.end]
-            if (work := work + operation.end + WORK_PER_OPERATION) >= WORK_PER_TURN:
-                work = 0
+            if (
+                bytes_since_yield := bytes_since_yield + operation.end + OPERATION_COST_BYTES
+            ) >= WORK_PER_TURN:
+                bytes_since_yield = 0
                 await asyncio.sleep(0)
 
     async def _handle_connect(self, first_operation: NatsOperation) -> NatsPubSub:
@@ -134,11 +139,11 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
             self._options = NatsConnectOptions.from_json(*first_operation.arguments)
         options = self._options
         self.must_log_in = True
-        name = options.name[:NAME_BYTES_MAX]
+        connection_name = options.name[:NAME_BYTES_MAX]
         secret = options.password or options.auth_token or None
-        vhost = await self._log_in_as(options.user, secret, name)
-        client = f"{options.lang} {options.version}".strip()[:NAME_BYTES_MAX]
-        details = {"protocol": "NATS", "name": name, "client": client}
+        vhost = await self._log_in_as(options.user, secret, connection_name)
+        client_library = f"{options.lang} {options.version}".strip()[:NAME_BYTES_MAX]
+        details = {"protocol": "NATS", "name": connection_name, "client": client_library}
         session = await self._open_session(vhost, details)
         if self._resources.sessions.is_stopping:
             raise HangUp
@@ -147,12 +152,12 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
         return NatsPubSub(session, self._output, options, self.end)
 
     def _publish_at_once(self, pubsub: NatsPubSub) -> None:
-        """Publish the messages at the start of the input, as far as that needs no waiting."""
+        """Publish the PUB and HPUB operations at the start of the input buffer, until one would have to wait."""
         buffer = self._stream.buffer
-        work = 0
+        bytes_since_yield = 0
         while (
             buffer
-            and work < WORK_PER_TURN
+            and bytes_since_yield < WORK_PER_TURN
             and self._close_reason is None
             and (operation := wire.peek_operation(buffer)) is not None
             and operation.name.endswith(b"PUB")
@@ -161,17 +166,17 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
         ):
             self._publish(pubsub, operation)
             del buffer[: operation.end]
-            work += operation.end + WORK_PER_OPERATION
+            bytes_since_yield += operation.end + OPERATION_COST_BYTES
         if not buffer:
             pubsub.send_now()
 
     def _publish(self, pubsub: NatsPubSub, operation: NatsOperation) -> None:
         if operation.name == b"HPUB" and not self._options.headers:
             raise NatsError(wire.UNKNOWN_OPERATION, "HPUB needs the option headers in CONNECT")
-        subject, reply = operation.arguments
+        subject, reply_subject = operation.arguments
         headers, body = operation.payload(self._stream.buffer)
         try:
-            pubsub.publish(subject, reply, headers, body)
+            pubsub.publish(subject, reply_subject, headers, body)
         except NatsError as error:
             self._refuse_operation(error)
         else:
@@ -256,10 +261,10 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
     def _send_close_error(self, refusal: NatsError) -> None:
         self._output.add(refusal.line)
 
-    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
+    def _check_heartbeats(self, client_silence_ms: float, node_ms: float) -> None:
         self._announce_nodes_if_changed()
         previous_ping_count = self._unanswered_pings
-        self._unanswered_pings = int(client_ms // PING_INTERVAL_MS)
+        self._unanswered_pings = int(client_silence_ms // PING_INTERVAL_MS)
         if self._unanswered_pings > UNANSWERED_PINGS_MAX:
             self.end(NatsError("Stale Connection"))
         elif self._unanswered_pings > previous_ping_count:

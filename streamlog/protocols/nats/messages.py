@@ -1,7 +1,7 @@
-"""Converts between the subjects and headers of NATS and the core's envelope.
+"""Converts a NATS message's subject and headers to and from the protocol-neutral `Envelope`.
 
 docs/reference/message-properties.md has the mapping. Headers that do not map without loss are also
-kept in the envelope's `protocol_details`, and NATS subscribers get those.
+kept unchanged in the envelope's `protocol_details`, and NATS subscribers get that copy.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ QUEUE_REPLY_PREFIX: Final = "$reply."
 ORIGINAL_PREFIX: Final = b"nats:"
 _PROPERTY_BY_HEADER: Final = {"Content-Type": "content_type", "Correlation-Id": "correlation_id"}
 _LITERAL_HASH: Final = "# "
-"""Replaces the subject token `#`, which is a wildcard in the core. No real subject contains a space."""
+"""The escaped form of a literal `#` token of a NATS subject, for use in routing and binding keys.
+
+A plain `#` would be a wildcard in a binding key. No real subject contains a space.
+"""
 _INVALID_IN_SUBJECT: Final = re.compile(r"[ \t\r\n]|(?<![^.])(?![^.])")
 """Matches white space and empty tokens."""
 _INVALID_IN_HEADER_NAME: Final = re.compile(r"[^\w!#$%&'*+.^`|~-]|^$", re.ASCII)
@@ -56,7 +59,9 @@ def subject_to_pattern(subject: bytes) -> tuple[str, str]:
     return WORDS if "*" in tokens else EXACT, key
 
 
-def to_envelope(subject: bytes, reply: bytes, headers: bytes, client_id: str = "") -> Envelope:
+def to_envelope(
+    subject: bytes, reply_subject: bytes, headers: bytes, client_id: str = ""
+) -> Envelope:
     """Convert a NATS message's subject, reply subject and headers to an `Envelope`.
 
     The envelope has a message's routing key and properties in a form that all protocols share.
@@ -66,8 +71,8 @@ def to_envelope(subject: bytes, reply: bytes, headers: bytes, client_id: str = "
     if key.startswith(QUEUE_REPLY_PREFIX):
         envelope.exchange, envelope.routing_key = "", unquote(key.removeprefix(QUEUE_REPLY_PREFIX))
     check_name("subject", envelope.routing_key)
-    if reply:
-        check_name("reply address", address := TOPIC_REPLY_PREFIX + subject_to_key(reply))
+    if reply_subject:
+        check_name("reply address", address := TOPIC_REPLY_PREFIX + subject_to_key(reply_subject))
         envelope.properties["reply_to"] = address
     if client_id:
         envelope.properties["client_id"] = client_id
@@ -76,19 +81,19 @@ def to_envelope(subject: bytes, reply: bytes, headers: bytes, client_id: str = "
     return envelope
 
 
-def _copy_headers_to_envelope(envelope: Envelope, block: bytes) -> None:
+def _copy_headers_to_envelope(envelope: Envelope, header_block: bytes) -> None:
     headers: Table = {}
-    for line in block.split(b"\r\n", SEPARATE_HEADERS_MAX + 1)[1:-1]:
-        start, colon, value = line.partition(b":")
-        name = start[:TEXT_BYTES_MAX].decode(errors="replace")
+    for line in header_block.split(b"\r\n", SEPARATE_HEADERS_MAX + 1)[1:-1]:
+        raw_name, colon, value = line.partition(b":")
+        name = raw_name[:TEXT_BYTES_MAX].decode(errors="replace")
         value = value.strip()
         if colon and name.title() in _PROPERTY_BY_HEADER and len(value) <= TEXT_BYTES_MAX:
             envelope.properties[_PROPERTY_BY_HEADER[name.title()]] = to_text(value)
         elif colon:
             headers[safe_header_name(name, "nats")] = to_text(value)
     envelope.headers = headers or None
-    if encode_headers(envelope) != block:
-        envelope.protocol_details = ORIGINAL_PREFIX + block
+    if encode_headers(envelope) != header_block:
+        envelope.protocol_details = ORIGINAL_PREFIX + header_block
 
 
 def encode_headers(envelope: Envelope) -> bytes:
@@ -117,13 +122,18 @@ def encode_headers(envelope: Envelope) -> bytes:
 def encode_msg_parts(envelope: Envelope, headers: bytes, body: bytes) -> tuple[bytes, bytes]:
     """Encode a MSG or HMSG as two parts, between which the caller inserts the subscription's id."""
     subject = key_to_subject(envelope.routing_key)
-    reply = b""
+    reply_argument = b""
     if address := envelope.properties.get("reply_to"):
         exchange, key = parse_reply_address(address)
         if not exchange:
             key = QUEUE_REPLY_PREFIX + quote(to_bytes(key)).replace(".", "%2E")
-        reply = b" " + key_to_subject(key)
+        reply_argument = b" " + key_to_subject(key)
     if not headers:
-        return b"MSG %b " % subject, b"%b %d\r\n%b\r\n" % (reply, len(body), body)
-    sizes = b"%d %d" % (len(headers), len(headers) + len(body))
-    return b"HMSG %b " % subject, b"%b %b\r\n%b%b\r\n" % (reply, sizes, headers, body)
+        return b"MSG %b " % subject, b"%b %d\r\n%b\r\n" % (reply_argument, len(body), body)
+    size_arguments = b"%d %d" % (len(headers), len(headers) + len(body))
+    return b"HMSG %b " % subject, b"%b %b\r\n%b%b\r\n" % (
+        reply_argument,
+        size_arguments,
+        headers,
+        body,
+    )

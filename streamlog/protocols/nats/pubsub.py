@@ -61,11 +61,12 @@ class NatsPubSub:
         ).publisher
         self._previous_envelope_key: object = None
         self._previous_envelope = Envelope()
-        """The envelope of the previous message. Reusing it saves routing it again."""
+        """The routing key and properties of the last published message, cached to avoid routing them again.
+        """
 
     async def subscribe(self, subject: bytes, group: bytes, sid: bytes) -> None:
         """Handle SUB. If the subscription id `sid` is already in use, this does nothing."""
-        kind, key = messages.subject_to_pattern(subject)
+        match_type, binding_key = messages.subject_to_pattern(subject)
         if len(sid) > SID_BYTES_MAX:
             raise NatsError(f"Invalid Subscription: its id exceeds {SID_BYTES_MAX} bytes")
         await self._publisher.wait_until_stored()
@@ -73,11 +74,13 @@ class NatsPubSub:
         try:
             if self._subscription_by_sid.get(sid) not in self._subscriber.subscriptions:
                 self._subscription_by_sid[sid] = self._subscriber.subscribe(
-                    kind, key, to_text(group), sid
+                    match_type, binding_key, to_text(group), sid
                 )
         except StreamlogError as error:
-            queue = f" using queue {_quoted(group)}" if group else ""
-            raise _to_nats_error(error, f"Subscription to {_quoted(subject)}{queue}") from None
+            queue_clause = f" using queue {_quoted(group)}" if group else ""
+            raise _to_nats_error(
+                error, f"Subscription to {_quoted(subject)}{queue_clause}"
+            ) from None
 
     async def unsubscribe(self, sid: bytes, max_messages: bytes) -> None:
         """End a subscription now, or once it has received a total of `max_messages` messages."""
@@ -106,22 +109,26 @@ class NatsPubSub:
         If it is a JetStream request, or a request without responders, the node itself sends an error
         reply. Such a request is not stored in any bound topic, because the client may repeat it.
         """
-        tokens = subject.split(b".")
-        if self._options.pedantic and not {b"", b"*", b">"}.isdisjoint(tokens):
+        subject_tokens = subject.split(b".")
+        if self._options.pedantic and not {b"", b"*", b">"}.isdisjoint(subject_tokens):
             raise NatsError("Invalid Publish Subject")
         try:
             envelope = self._envelope_of(subject, reply, headers)
-            if reply and tokens[0] == b"$JS":
+            if reply and subject_tokens[0] == b"$JS":
                 self._send_server_reply(reply, b"", _NO_JETSTREAM_REPLY)
                 return
-            has_failed = bool(reply) and self._has_no_responder(envelope, reply, tokens)
-            if all(tokens) and not (has_failed and self._publisher.authorize_and_route(envelope)):
+            has_no_responder = bool(reply) and self._has_no_responder(
+                envelope, reply, subject_tokens
+            )
+            if all(subject_tokens) and not (
+                has_no_responder and self._publisher.authorize_and_route(envelope)
+            ):
                 self._publisher.publish(envelope, body)
         except StreamlogError as error:
             raise _to_nats_error(error, f"Publish to {_quoted(subject)}") from None
-        if has_failed and _JETSTREAM_HEADER.search(headers):
+        if has_no_responder and _JETSTREAM_HEADER.search(headers):
             self._send_server_reply(reply, b"", _NO_JETSTREAM_REPLY)
-        elif has_failed:
+        elif has_no_responder:
             self._send_server_reply(reply, _NO_RESPONDERS, b"")
 
     def send_now(self) -> None:
@@ -138,21 +145,23 @@ class NatsPubSub:
             await self._subscriber.wait_until_announced()
         await self._message_sender.wait_until_sent()
 
-    def _envelope_of(self, subject: bytes, reply: bytes, headers: bytes) -> Envelope:
-        if (cache_key := (subject, reply, headers)) != self._previous_envelope_key:
+    def _envelope_of(self, subject: bytes, reply_subject: bytes, headers: bytes) -> Envelope:
+        if (cache_key := (subject, reply_subject, headers)) != self._previous_envelope_key:
             self._previous_envelope = messages.to_envelope(*cache_key, self._subscriber.not_from)
             self._previous_envelope_key = cache_key if len(headers) <= LINE_BYTES_MAX else None
         return self._previous_envelope
 
-    def _has_no_responder(self, request: Envelope, reply: bytes, tokens: list[bytes]) -> bool:
+    def _has_no_responder(
+        self, request: Envelope, reply_subject: bytes, subject_tokens: list[bytes]
+    ) -> bool:
         """Return whether to send the "no responders" status for a request.
 
         That is when nobody can receive the request, and the client has enabled the status and listens on
         the reply subject.
         """
-        if not self._options.no_responders or (all(tokens) and self._has_receiver(request)):
+        if not self._options.no_responders or (all(subject_tokens) and self._has_receiver(request)):
             return False
-        return bool(self._subscriber.matching_subscriptions(messages.subject_to_key(reply)))
+        return bool(self._subscriber.matching_subscriptions(messages.subject_to_key(reply_subject)))
 
     def _has_receiver(self, request: Envelope) -> bool:
         """Return whether a client of any protocol could receive, and so answer, this request.
@@ -166,10 +175,10 @@ class NatsPubSub:
             for destination in self._publisher.authorize_and_route(request)
         )
 
-    def _send_server_reply(self, reply: bytes, headers: bytes, body: bytes) -> None:
+    def _send_server_reply(self, reply_subject: bytes, headers: bytes, body: bytes) -> None:
         """Answer a request on the node's own behalf. Only this connection gets the reply."""
         for subscription in self._subscriber.matching_subscriptions(
-            key := messages.subject_to_key(reply)
+            key := messages.subject_to_key(reply_subject)
         )[:1]:
             parts = messages.encode_msg_parts(Envelope(routing_key=key), headers, body)
             self._output.add(subscription.tag.join(parts))
@@ -181,31 +190,33 @@ class NatsPubSub:
 def _send_to_subscriber(
     output: ConnectionOutput,
     options: NatsConnectOptions,
-    by_sid: dict[bytes, LiveSubscription],
+    subscription_by_sid: dict[bytes, LiveSubscription],
     subscription: LiveSubscription,
     message: DecodedMessage,
 ) -> bool:
     if (
         subscription.received >= subscription.messages_max
-        and by_sid.get(subscription.tag) is subscription
+        and subscription_by_sid.get(subscription.tag) is subscription
     ):
-        del by_sid[subscription.tag]
-    if (parts := message.encoded.get(form := ("nats", options.headers))) is None:
+        del subscription_by_sid[subscription.tag]
+    if (
+        encoded_parts := message.encoded.get(encoding_cache_key := ("nats", options.headers))
+    ) is None:
         headers = messages.encode_headers(message.envelope) if options.headers else b""
-        parts = message.encoded[form] = messages.encode_msg_parts(
+        encoded_parts = message.encoded[encoding_cache_key] = messages.encode_msg_parts(
             message.envelope, headers, message.body
         )
-    return output.add_shared_body(parts[0] + subscription.tag, parts[1])
+    return output.add_shared_body(encoded_parts[0] + subscription.tag, encoded_parts[1])
 
 
 def _close_for_unstored_message(
-    end: Callable[[NatsError], None], _: range, error: StreamlogError
+    end_connection: Callable[[NatsError], None], _: range, error: StreamlogError
 ) -> None:
     """End the connection after a published message could not be stored.
 
     NATS has no acknowledgements, and the client would take the next PONG to mean that all is stored.
     """
-    end(NatsError(f"Message Not Stored: {error.message}", code=error.reason))
+    end_connection(NatsError(f"Message Not Stored: {error.message}", code=error.reason))
 
 
 def _to_nats_error(error: StreamlogError, action: str) -> Exception:

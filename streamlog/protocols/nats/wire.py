@@ -62,11 +62,11 @@ class NatsOperation(NamedTuple):
 
         The whole operation must be in the buffer, which means at least `end` bytes.
         """
-        if not buffer.startswith(b"\r\n", stop := self.end - 2):
+        if not buffer.startswith(b"\r\n", body_end := self.end - 2):
             raise NatsError(
                 UNKNOWN_OPERATION, "a payload does not have the size that was announced"
             )
-        return bytes(buffer[self.headers_at : self.body_at]), bytes(buffer[self.body_at : stop])
+        return bytes(buffer[self.headers_at : self.body_at]), bytes(buffer[self.body_at : body_end])
 
 
 def peek_operation(buffer: bytearray) -> NatsOperation | None:
@@ -89,14 +89,16 @@ def peek_operation(buffer: bytearray) -> NatsOperation | None:
     if not name.endswith(b"PUB"):
         return NatsOperation(name, arguments, line_end, line_end, line_end)
     header_bytes = int(arguments[2] or 0)
-    size = int(arguments[3])
-    if size > PAYLOAD_BYTES_MAX:
-        error_message = f"the message has {size:,} bytes, and the limit is {PAYLOAD_BYTES_MAX:,}"
+    payload_bytes = int(arguments[3])
+    if payload_bytes > PAYLOAD_BYTES_MAX:
+        error_message = (
+            f"the message has {payload_bytes:,} bytes, and the limit is {PAYLOAD_BYTES_MAX:,}"
+        )
         raise NatsError("Maximum Payload Violation", error_message)
-    if header_bytes > size:
+    if header_bytes > payload_bytes:
         raise NatsError(UNKNOWN_OPERATION, "the headers are larger than the whole message")
     return NatsOperation(
-        name, arguments[:2], line_end, line_end + header_bytes, line_end + size + 2
+        name, arguments[:2], line_end, line_end + header_bytes, line_end + payload_bytes + 2
     )
 
 

@@ -65,7 +65,7 @@ class MultiCommandQueue:
 
 
 def group_into_atomic_steps(
-    commands: list[QueuedCommand], table: Mapping[str, RedisCommand]
+    commands: list[QueuedCommand], commands_by_name: Mapping[str, RedisCommand]
 ) -> list[list[QueuedCommand]]:
     """Group the commands of a MULTI into steps that run one after another.
 
@@ -74,38 +74,45 @@ def group_into_atomic_steps(
     """
     steps: list[list[QueuedCommand]] = []
     for can_share_step, group in groupby(
-        commands, lambda command: command[0] == PUBLISH or table[command[0]].is_transactional
+        commands,
+        lambda command: command[0] == PUBLISH or commands_by_name[command[0]].is_transactional,
     ):
         adjacent_commands = list(group)
-        is_shared = can_share_step and sum(name != PUBLISH for name, _ in adjacent_commands) > 1
-        steps += [adjacent_commands] if is_shared else [[command] for command in adjacent_commands]
+        is_one_transaction = (
+            can_share_step and sum(name != PUBLISH for name, _ in adjacent_commands) > 1
+        )
+        steps += (
+            [adjacent_commands]
+            if is_one_transaction
+            else [[command] for command in adjacent_commands]
+        )
     return steps
 
 
 async def _handle_multi(client: RedisCommandContext, _: list[bytes]) -> Reply:
-    if (batch := client.get_or_create_state(MultiCommandQueue)).is_open:
+    if (multi_queue := client.get_or_create_state(MultiCommandQueue)).is_open:
         raise RedisError("ERR MULTI calls can not be nested")
-    batch.is_open = True
-    batch.has_failed = False
+    multi_queue.is_open = True
+    multi_queue.has_failed = False
     return OK
 
 
 async def _handle_exec(client: RedisCommandContext, _: list[bytes]) -> Reply:
-    if not (batch := client.get_or_create_state(MultiCommandQueue)).is_open:
+    if not (multi_queue := client.get_or_create_state(MultiCommandQueue)).is_open:
         raise RedisError("ERR EXEC without MULTI")
     try:
-        if batch.has_failed:
+        if multi_queue.has_failed:
             raise RedisError("EXECABORT Transaction discarded because of previous errors.")
-        await client.run_queued_commands(batch.commands)
+        await client.run_queued_commands(multi_queue.commands)
     finally:
-        batch.close()
+        multi_queue.close()
     return NO_REPLY
 
 
 async def _handle_discard(client: RedisCommandContext, _: list[bytes]) -> Reply:
-    if not (batch := client.get_or_create_state(MultiCommandQueue)).is_open:
+    if not (multi_queue := client.get_or_create_state(MultiCommandQueue)).is_open:
         raise RedisError("ERR DISCARD without MULTI")
-    batch.close()
+    multi_queue.close()
     return OK
 
 

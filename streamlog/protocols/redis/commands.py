@@ -1,8 +1,9 @@
-"""Defines what a command is, and what it may ask of its connection.
+"""Defines a Redis command, and the interface of the connection that its handler uses.
 
-A family of commands is a module with a table `COMMANDS`, which `table` lists. A handler gets the
-client and the arguments after the command's name. It returns a reply, or raises RedisError or
-StreamlogError, which become error replies. It is cancelled if the connection ends.
+Each family of commands is a module with a dict `COMMANDS`, and the module `table` merges them. A
+handler gets the connection and the arguments after the command's name. It returns a reply, or
+raises RedisError or StreamlogError, which become error replies. It is cancelled if the connection
+ends.
 """
 
 from __future__ import annotations
@@ -61,16 +62,19 @@ class RedisCommand:
     They begin only when `flow.may_publish` is true. Other commands wait for all earlier replies.
     """
     is_transactional: bool = False
-    """Whether the command adds its write to `RedisCommandContext.bundle`, if there is one."""
+    """Whether the command's write can be committed atomically with others between MULTI and EXEC.
+
+    Such a command adds its write to the transaction in `RedisCommandContext.bundle`, if there is one.
+    """
     flags: str = ""
     """Redis's flags for COMMAND, with spaces between them. `no_auth` and `no_multi` take effect."""
     key_positions: tuple[int, int, int] = (0, 0, 0)
     """The positions of the first and the last key, and the step between keys, for COMMAND."""
     try_start: Callable[[RedisCommandContext, list[bytes]], bool] | None = None
-    """Begins a command of a pipeline group in place of `run`, if that needs no waiting.
+    """An optional synchronous fast path that starts a pipelined write in place of the handler `run`.
 
-    It raises the same errors as `run`, or calls `reserve_reply` once and returns True, or does nothing and
-    returns False.
+    It either starts the command, calls `reserve_reply` once and returns True, or does nothing and
+    returns False because the command would have to wait. It raises the same errors as `run`.
     """
 
 
@@ -113,7 +117,10 @@ class RedisCommandContext(Protocol):
         """
 
     def reserve_reply(self) -> Callable[[Reply], None]:
-        """Reserve the next place in the order of replies, and return the function that fills it."""
+        """Reserve the next position in the connection's reply order, and return a callback for that reply.
+
+        The reply passed to the callback is sent once all earlier replies have been sent.
+        """
 
     def blocking(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
         """Return a context manager for the wait of a blocking command, such as BLPOP.
@@ -138,11 +145,11 @@ class RedisCommandContext(Protocol):
         """Handle RESET: close the session with its subscriptions, and switch back to RESP2."""
 
 
-def parse_integer(word: bytes, error: str = NOT_INTEGER_ERROR) -> int:
+def parse_integer(word: bytes, error_message: str = NOT_INTEGER_ERROR) -> int:
     """Parse a signed 64-bit integer in Redis's strict notation. Raises RedisError."""
     if re.fullmatch(rb"0|-?[1-9]\d{0,18}", word) and -(1 << 63) <= int(word) < 1 << 63:
         return int(word)
-    raise RedisError(error)
+    raise RedisError(error_message)
 
 
 def to_printable_text(word: bytes) -> str:

@@ -1,10 +1,11 @@
 """Runs the connection of a Redis client, and provides the service of the Redis listeners.
 
-Commands begin in order. The replies to consecutive writes of one kind are gathered until the input
-runs out, so that writes which arrive together share their commits. A write that need not wait begins as
-its bytes arrive, and its commit sends the reply, so the connection's task sleeps through both.
+Commands start in order. Consecutive writes of one kind, such as XADDs, are pipelined: their replies
+are awaited only when no more input is buffered, so writes that arrive together share commits.
+There is also a fast path for a write that need not wait. It starts when its bytes arrive, and its
+commit's callback sends the reply, so neither step wakes the connection's task.
 
-Invariant: replies are sent in order, and any other command begins only after those writes are done.
+Invariant: replies are sent in order, and any other command starts only after those writes are done.
 """
 
 from __future__ import annotations
@@ -21,7 +22,10 @@ from streamlog.messaging.session import STOPPING_MESSAGE, CommitBundle, Messagin
 from streamlog.model.cluster_version import VERSION_WITH_STREAMS
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
 from streamlog.protocols.connections import ConnectionTracker
-from streamlog.protocols.messaging.connection import HOLD_STEP_BYTES, BaseMessagingConnection
+from streamlog.protocols.messaging.connection import (
+    MEMORY_RESERVATION_STEP_BYTES,
+    BaseMessagingConnection,
+)
 from streamlog.protocols.messaging.errors import HangUp, TooManyConnections
 from streamlog.protocols.messaging.output import ConnectionOutput
 from streamlog.protocols.messaging.resources import ConnectionMemory, MessagingResources
@@ -48,10 +52,13 @@ PENDING_REPLIES_MAX: Final = 1_000
 PENDING_BYTES_MAX: Final = 1 << 20
 """A pipeline waits for its replies after this many argument bytes, or PENDING_REPLIES_MAX commands."""
 BLOCKED_INPUT_BYTES: Final = 1 << 20
-"""How far to read beyond a blocking command, in order to see the end of the connection."""
+"""How much input is buffered while a command such as BLPOP blocks, in order to notice a disconnect."""
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each command counts as WORK_PER_COMMAND more."""
-WORK_PER_COMMAND: Final = 256
+"""How many bytes a connection processes before it yields to the event loop.
+
+Each command counts as COMMAND_COST_BYTES bytes, in addition to its size.
+"""
+COMMAND_COST_BYTES: Final = 256
 
 _WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."  # noqa: S105
 _LOG = logging.getLogger(__name__)
@@ -77,7 +84,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self._states: dict[object, object] = {}
         self._pending_replies: list[Reply | DeferredReply] = []
         self._reserved_replies = ReservedReplies(self._send_reserved_reply)
-        """The replies of the commands that began at once. They come before `_pending_replies`."""
+        """The unsent replies of commands that were started by their synchronous fast path, `try_start`.
+
+        They are sent before the replies in `_pending_replies`.
+        """
         self._current_pipeline_group = ""
         self._pipelined_argument_bytes = 0
         self._work_since_yield = 0
@@ -115,8 +125,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             # Small commands are never refused for memory.
             if (
                 held_bytes := (size_bytes + self._decoder.held_bytes)
-                // HOLD_STEP_BYTES
-                * HOLD_STEP_BYTES
+                // MEMORY_RESERVATION_STEP_BYTES
+                * MEMORY_RESERVATION_STEP_BYTES
             ):
                 self.held_memory.reserve(held_bytes)
             try:
@@ -132,9 +142,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 self.held_memory.release(held_bytes)
 
     def _start_commands_at_once(self) -> bool:
-        """Begin the commands at the start of the input that have `try_start`, as far as none must wait.
+        """Start the buffered commands through their synchronous fast path, `try_start`, while that works.
 
-        Return True if it has stopped only because the event loop needs a turn.
+        This stops at the first command that has no fast path or would have to wait. Return True if it has
+        stopped only to let the event loop run other tasks.
         """
         session = self._session
         if (
@@ -146,17 +157,21 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         ):
             return False
         buffer = self._stream.buffer
-        places = self._reserved_replies.places
-        work = 0
-        while buffer and work < WORK_PER_TURN and (peeked := resp.peek_small_command(buffer)):
-            words, size_bytes = peeked
-            command = table.STARTABLE_COMMANDS.get(words[0])
+        reply_slots = self._reserved_replies.places
+        bytes_since_yield = 0
+        while (
+            buffer
+            and bytes_since_yield < WORK_PER_TURN
+            and (words_and_size := resp.peek_small_command(buffer))
+        ):
+            words, size_bytes = words_and_size
+            command = table.FAST_PATH_COMMANDS.get(words[0])
             if (
                 command is None
                 or command.try_start is None
                 or len(words) < -command.arity
-                or (places and command.pipeline_group != self._current_pipeline_group)
-                or len(places) >= PENDING_REPLIES_MAX
+                or (reply_slots and command.pipeline_group != self._current_pipeline_group)
+                or len(reply_slots) >= PENDING_REPLIES_MAX
                 or self._close_reason is not None
                 or not session.flow.may_publish
             ):
@@ -168,11 +183,11 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 self.reserve_reply()(RedisError.from_error(error))
             self._current_pipeline_group = command.pipeline_group
             del buffer[:size_bytes]
-            work += size_bytes + WORK_PER_COMMAND
-        return work >= WORK_PER_TURN
+            bytes_since_yield += size_bytes + COMMAND_COST_BYTES
+        return bytes_since_yield >= WORK_PER_TURN
 
     async def _yield_to_event_loop_if_due(self) -> None:
-        self._work_since_yield += WORK_PER_COMMAND
+        self._work_since_yield += COMMAND_COST_BYTES
         if self._work_since_yield >= WORK_PER_TURN:
             self._work_since_yield = 0
             await asyncio.sleep(0)
@@ -187,9 +202,9 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
             if self.subscription_count and self.resp_version == 2:
                 table.check_allowed_for_subscriber(name)
             if (
-                batch := self.get_or_create_state(MultiCommandQueue)
+                multi_queue := self.get_or_create_state(MultiCommandQueue)
             ).is_open and name not in NEVER_QUEUED_COMMANDS:
-                self._send_reply(batch.add(name, arguments))
+                self._send_reply(multi_queue.add(name, arguments))
                 return
         except (RedisError, StreamlogError) as error:
             self.get_or_create_state(MultiCommandQueue).has_failed = True
@@ -315,16 +330,18 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self.is_in_exec = False
         self._output.call_when_writable(self._send_messages_unless_in_exec)
 
-    async def _run_as_transaction(self, bundle: CommitBundle, step: list[QueuedCommand]) -> None:
+    async def _run_as_transaction(
+        self, transaction: CommitBundle, write_commands: list[QueuedCommand]
+    ) -> None:
         """Run several write commands of a MULTI, and commit them atomically.
 
         As in Redis, a command with invalid arguments fails alone. Any other error fails them all.
         """
         await self._send_pending_replies()
         await self.session.flow.wait_until_may_publish()
-        self.bundle = bundle
+        self.bundle = transaction
         replies: list[Reply | DeferredReply] = []
-        for name, arguments in step:
+        for name, arguments in write_commands:
             replies.append(
                 None if name == PUBLISH else await self._run_handler(self.commands[name], arguments)
             )
@@ -336,10 +353,10 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         )
         try:
             if failure is None:
-                await bundle.commit()
+                await transaction.commit()
         except StreamlogError as error:
             failure = RedisError.from_error(error)
-        for (name, arguments), reply in zip(step, replies, strict=True):
+        for (name, arguments), reply in zip(write_commands, replies, strict=True):
             if failure and (name == PUBLISH or isinstance(reply, DeferredReply)):
                 self._pending_replies.append(failure)
             elif name == PUBLISH:
@@ -348,8 +365,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 self._pending_replies.append(reply)
         await self._send_pending_replies()
 
-    def call_when_writable(self, source: Callable[[], None]) -> None:
-        self._send_pubsub_messages = source
+    def call_when_writable(self, send_messages: Callable[[], None]) -> None:
+        self._send_pubsub_messages = send_messages
         self._output.call_when_writable(self._send_messages_unless_in_exec)
 
     def _send_messages_unless_in_exec(self) -> None:

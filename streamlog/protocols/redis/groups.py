@@ -1,4 +1,7 @@
-"""Serves the commands of consumer groups. `streamlog.messaging.connection.streams.groups` does the work."""
+"""Serves the Redis commands for a stream's consumer groups, such as XGROUP, XREADGROUP and XACK.
+
+`streamlog.messaging.connection.streams.groups` does the work.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,10 @@ from streamlog.protocols.redis.resp import NULL_ARRAY, OK, RedisError, Reply
 from streamlog.protocols.redis.streams import entry_reply, find_stream, parse_id, parse_range
 
 RETURN_ENTRIES_WAIT_S: Final = 1.0
-"""How long a failed read delays its error, so that its entries are returned to the group first."""
+"""The most seconds that a failed group read waits for its entries to be returned to the group.
+
+The client gets the read's error only after this wait.
+"""
 _COUNT_MAX: Final = (1 << 32) - 1
 _NO_KEY_ERROR: Final = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use"
@@ -50,19 +56,25 @@ _DOLLAR_ID_ERROR: Final = (
 _Handler = Callable[[RedisCommandContext, list[bytes]], Awaitable[Reply]]
 
 
-def _with_missing_group_reply(run: _Handler, no_group: str | int, no_key: str = "") -> _Handler:
+def _with_missing_group_reply(
+    inner_handler: _Handler, missing_group_reply: str | int, missing_key_error: str = ""
+) -> _Handler:
     """Wrap a command handler so that it gives Redis's reply if the consumer group does not exist.
 
-    `no_group` is that reply: an integer, or the text of an error. `no_key`, if given, is the error to use
+    `missing_group_reply` is that reply: an integer, or the text of an error. `missing_key_error`, if given, is the error to use
     if the stream does not exist either.
     """
 
     async def handler(client: RedisCommandContext, words: list[bytes]) -> Reply:
         try:
-            return await run(client, words)
+            return await inner_handler(client, words)
         except GroupNotFound as error:
             await find_stream(client, error.key, "look at")  # The key may be that of a list.
-            reply = no_key if no_key and not error.has_stream else no_group
+            reply = (
+                missing_key_error
+                if missing_key_error and not error.has_stream
+                else missing_group_reply
+            )
             if isinstance(reply, int):
                 return reply
             error_message = reply.format(
@@ -74,18 +86,18 @@ def _with_missing_group_reply(run: _Handler, no_group: str | int, no_key: str = 
 
 
 def _consumer_group_handle(
-    client: RedisCommandContext, key: bytes, name: bytes
+    client: RedisCommandContext, key: bytes, group_name: bytes
 ) -> StreamGroupHandle:
     return StreamGroupHandle(
-        client.session.core, client.session.streams, client.session.guard, key, name
+        client.session.core, client.session.streams, client.session.guard, key, group_name
     )
 
 
 def _bad_option_error(option: bytes, fallback_message: str = SYNTAX_ERROR) -> RedisError:
-    is_known = option.upper() in (b"ENTRIESREAD", b"FORCE", b"LASTID", b"CLAIM")
+    is_redis_option = option.upper() in (b"ENTRIESREAD", b"FORCE", b"LASTID", b"CLAIM")
     return RedisError(
         f"ERR the option {to_printable_text(option)} is not supported"
-        if is_known
+        if is_redis_option
         else fallback_message
     )
 
@@ -167,9 +179,14 @@ def _parse_xreadgroup_options(
     options = {}
     index = 0
     while (option := words[index].upper() if index + 1 < len(words) else b"") != b"STREAMS":
-        if not (length := {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2, b"NOACK": 1}.get(option)):
+        if not (
+            option_word_count := {b"GROUP": 3, b"COUNT": 2, b"BLOCK": 2, b"NOACK": 1}.get(option)
+        ):
             raise _bad_option_error(option)
-        options[option], index = words[index + 1 : index + length], index + length
+        options[option], index = (
+            words[index + 1 : index + option_word_count],
+            index + option_word_count,
+        )
     stream_count, is_odd = divmod(len(words) - index - 1, 2)
     if is_odd:
         requirement = "for each stream key an ID or '>' must be specified."
@@ -187,16 +204,16 @@ def _parse_xreadgroup_options(
 
 async def _handle_xreadgroup(client: RedisCommandContext, words: list[bytes]) -> Reply:
     options, keys, ids = _parse_xreadgroup_options(words)
-    (group_name, consumer), now_s, deadline_s = (
+    (group_name, consumer), read_clock_s, deadline_s = (
         options[b"GROUP"],
         asyncio.get_running_loop().time,
         -inf,
     )
-    count = max(0, parse_integer(options.get(b"COUNT", [b"0"])[0])) or _COUNT_MAX
+    entry_count_max = max(0, parse_integer(options.get(b"COUNT", [b"0"])[0])) or _COUNT_MAX
     for word in options.get(b"BLOCK", ()):
         if (block_ms := parse_integer(word, "ERR timeout is not an integer or out of range")) < 0:
             raise RedisError("ERR timeout is negative")
-        deadline_s = now_s() + (block_ms / 1_000 or inf)
+        deadline_s = read_clock_s() + (block_ms / 1_000 or inf)
     groups_to_read = groups = [_consumer_group_handle(client, key, group_name) for key in keys]
     after_id_by_group = {
         group: parse_id(word) for group, word in zip(groups, ids, strict=True) if word != b">"
@@ -207,14 +224,14 @@ async def _handle_xreadgroup(client: RedisCommandContext, words: list[bytes]) ->
             for group in groups_to_read:
                 if group in after_id_by_group:
                     entries_by_group[group] = await reader.read_pending(
-                        group, after_id_by_group[group], count
+                        group, after_id_by_group[group], entry_count_max
                     )
-                elif entries := await reader.read_new(group, count):
+                elif entries := await reader.read_new(group, entry_count_max):
                     entries_by_group[group] = entries
             groups_to_read = []
             if (
                 not (entries_by_group or client.is_in_exec)
-                and (remaining_s := deadline_s - now_s()) > 0
+                and (remaining_s := deadline_s - read_clock_s()) > 0
             ):
                 async with client.blocking(remaining_s if remaining_s < inf else 0):
                     groups_to_read = await reader.wait_for_entries(groups)
@@ -236,36 +253,36 @@ async def _handle_xreadgroup(client: RedisCommandContext, words: list[bytes]) ->
 
 
 async def _handle_xautoclaim(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    claim = ClaimOptions(
+    claim_options = ClaimOptions(
         max(0, parse_integer(words[3], "ERR Invalid min-idle-time argument for XAUTOCLAIM"))
     )
     (cursor_id, _), count, options = parse_range(words[4], b"+"), 100, iter(words[5:])
     for option in map(bytes.upper, options):
         if option == b"JUSTID":
-            claim = claim._replace(ids_only=True)
+            claim_options = claim_options._replace(ids_only=True)
         elif option != b"COUNT" or (value := next(options, None)) is None:
             raise RedisError(SYNTAX_ERROR)
         elif (count := parse_integer(value, "ERR COUNT must be > 0")) < 1:
             raise RedisError("ERR COUNT must be > 0")
     async with _open_group_reader(client, words[2]) as reader:
         entries, cursor_id = await reader.auto_claim(
-            _consumer_group_handle(client, *words[:2]), cursor_id, count, claim
+            _consumer_group_handle(client, *words[:2]), cursor_id, count, claim_options
         )
     return [
         bytes(cursor_id),
-        _entries_reply(entries, ids_only=claim.ids_only),
+        _entries_reply(entries, ids_only=claim_options.ids_only),
         [*map(bytes, reader.deleted_ids)],
     ]
 
 
 async def _handle_xclaim(client: RedisCommandContext, words: list[bytes]) -> Reply:
-    claim = ClaimOptions(
+    claim_options = ClaimOptions(
         max(0, parse_integer(words[3], "ERR Invalid min-idle-time argument for XCLAIM"))
     )
     ids = list(map(parse_id, [words[4], *takewhile(lambda word: word[:1].isdigit(), words[5:])]))
     for word in (options := iter(words[4 + len(ids) :])):
         if (option := word.upper()) == b"JUSTID":
-            claim = claim._replace(ids_only=True)
+            claim_options = claim_options._replace(ids_only=True)
             continue
         if option not in (b"IDLE", b"TIME", b"RETRYCOUNT"):
             raise _bad_option_error(
@@ -276,13 +293,15 @@ async def _handle_xclaim(client: RedisCommandContext, words: list[bytes]) -> Rep
             f"ERR Invalid {to_printable_text(option)} option argument for XCLAIM",
         )
         if option == b"RETRYCOUNT":
-            claim = claim._replace(deliveries=min(value, _COUNT_MAX) if value >= 0 else None)
+            claim_options = claim_options._replace(
+                deliveries=min(value, _COUNT_MAX) if value >= 0 else None
+            )
         else:
             idle_ms = value if option == b"IDLE" else client.session.core.clock.wall_ms() - value
-            claim = claim._replace(idle_ms=max(0, idle_ms))
+            claim_options = claim_options._replace(idle_ms=max(0, idle_ms))
     async with _open_group_reader(client, words[2]) as reader:
-        entries = await reader.claim(_consumer_group_handle(client, *words[:2]), ids, claim)
-    return _entries_reply(entries, ids_only=claim.ids_only)
+        entries = await reader.claim(_consumer_group_handle(client, *words[:2]), ids, claim_options)
+    return _entries_reply(entries, ids_only=claim_options.ids_only)
 
 
 async def _handle_xack(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | int:
@@ -297,22 +316,22 @@ async def _handle_xack(client: RedisCommandContext, words: list[bytes]) -> Defer
         except GroupNotFound:
             await find_stream(client, words[0], "look at")  # The key may be that of a list.
             return 0
-    replies: list[Reply] = [RedisError("ERR the node is stopping")]
+    reply_holder: list[Reply] = [RedisError("ERR the node is stopping")]
 
     async def work() -> None:
         try:
-            replies[0] = await _with_missing_group_reply(lambda *_: group.acknowledge(ids), 0)(
+            reply_holder[0] = await _with_missing_group_reply(lambda *_: group.acknowledge(ids), 0)(
                 client, words
             )
         except (RedisError, StreamlogError) as error:
-            replies[0] = RedisError.from_error(error)
+            reply_holder[0] = RedisError.from_error(error)
 
     task = client.session.core.tasks.start(work(), "acknowledge entries")
 
     async def result() -> Reply:
         if task is not None:
             await asyncio.wait([task])
-        return replies[0]
+        return reply_holder[0]
 
     return DeferredReply(result)
 
@@ -330,12 +349,14 @@ async def _handle_xpending(client: RedisCommandContext, words: list[bytes]) -> R
     idle_ms = 0
     if not arguments:
         status = await group.describe()
-        holders = [
-            (holder.name, b"%d" % holder.pending) for holder in status.holders if holder.pending
+        pending_counts_by_consumer = [
+            (consumer_status.name, b"%d" % consumer_status.pending)
+            for consumer_status in status.holders
+            if consumer_status.pending
         ]
-        if not holders:
+        if not pending_counts_by_consumer:
             return [0, None, None, NULL_ARRAY]
-        return [status.pending, *map(_format_entry_id, status.extremes), holders]
+        return [status.pending, *map(_format_entry_id, status.extremes), pending_counts_by_consumer]
     if arguments[0].upper() == b"IDLE" and arguments[1:]:
         idle_ms = max(0, parse_integer(arguments[1]))
         arguments = arguments[2:]
@@ -375,20 +396,20 @@ async def _handle_xinfo_groups(client: RedisCommandContext, words: list[bytes]) 
 async def _handle_xinfo_consumers(client: RedisCommandContext, words: list[bytes]) -> Reply:
     return [
         {
-            "name": holder.name,
-            "pending": holder.pending,
-            "idle": holder.idle_ms,
-            "inactive": holder.inactive_ms,
+            "name": consumer_status.name,
+            "pending": consumer_status.pending,
+            "idle": consumer_status.idle_ms,
+            "inactive": consumer_status.inactive_ms,
         }
-        for holder in (await _consumer_group_handle(client, *words).describe()).holders
+        for consumer_status in (await _consumer_group_handle(client, *words).describe()).holders
     ]
 
 
 def _define_xgroup_command(
-    run: _Handler, arity: int, no_group: str | int = _NO_GROUP_ERROR
+    handler: _Handler, arity: int, no_group: str | int = _NO_GROUP_ERROR
 ) -> RedisCommand:
     return RedisCommand(
-        _with_missing_group_reply(run, no_group, _NO_KEY_ERROR),
+        _with_missing_group_reply(handler, no_group, _NO_KEY_ERROR),
         arity,
         flags="write",
         key_positions=(2, 2, 1),

@@ -1,7 +1,8 @@
-"""Serves the commands that take a key of any type.
+"""Serves the Redis commands that take a key of any type: DEL, UNLINK, EXISTS and TYPE.
 
-Other protocols can give a queue and a topic the same name. The key is then the list for as long as that
-has elements. A user needs permissions only for the type that a key has.
+A Redis list is a queue and a stream is a topic, and other protocols can give both the same name.
+Such a key counts as the list for as long as the list has elements. A user needs permissions only
+for the type that a key has.
 """
 
 from __future__ import annotations
@@ -40,17 +41,19 @@ async def _handle_exists(client: RedisCommandContext, keys: list[bytes]) -> Repl
 async def _handle_del(client: RedisCommandContext, keys: list[bytes]) -> Reply:
     lists = client.session.lists
     streams = client.session.streams
-    count = 0
-    types = {key: await _type_of(client, key) for key in check_key_count(keys)}
-    for key, type_ in types.items():  # If one key is refused, none is deleted.
-        if type_ == "list":
+    deleted_count = 0
+    types_by_key = {key: await _type_of(client, key) for key in check_key_count(keys)}
+    for key, key_type in types_by_key.items():  # If one key is refused, none is deleted.
+        if key_type == "list":
             lists.queues.check(key.decode(), "take from")
-        elif type_ == "stream":
+        elif key_type == "stream":
             await streams.find_deletable(key)
-    for key, type_ in types.items():
-        if type_ != "none":
-            count += await (lists.clear(key.decode()) if type_ == "list" else streams.delete(key))
-    return count
+    for key, key_type in types_by_key.items():
+        if key_type != "none":
+            deleted_count += await (
+                lists.clear(key.decode()) if key_type == "list" else streams.delete(key)
+            )
+    return deleted_count
 
 
 async def _refuse_flush(_client: RedisCommandContext, _arguments: list[bytes]) -> Reply:

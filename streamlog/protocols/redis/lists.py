@@ -32,11 +32,11 @@ WHY_UNSUPPORTED: Final = (
 _NOT_POSITIVE_ERROR: Final = "ERR value is out of range, must be positive"
 
 
-async def _checked_list_name(client: RedisCommandContext, key: bytes, verb: str) -> str:
+async def _checked_list_name(client: RedisCommandContext, key: bytes, permission_verb: str) -> str:
     """Return a list's key as text, after checking the user's permission and that it is no stream."""
     lists = client.session.lists
     streams = client.session.streams
-    lists.queues.check(name := decode_utf8(key, "key"), verb)
+    lists.queues.check(name := decode_utf8(key, "key"), permission_verb)
     if streams.exists(key):
         is_declared = (queue := lists.queues.get(name)) and not queue.ends_when_empty
         if not (is_declared or await lists.exists(key)) and await streams.exists_in_latest_metadata(
@@ -54,8 +54,8 @@ async def _handle_push(
         return DeferredReply.from_count(
             await lists.push_in_transaction(client.bundle, name, end, arguments[1:])
         )
-    length = await client.session.lists.push(name, end, arguments[1:])
-    return DeferredReply(lambda: length)
+    pending_length = await client.session.lists.push(name, end, arguments[1:])
+    return DeferredReply(lambda: pending_length)
 
 
 async def _handle_pushx(
@@ -66,10 +66,12 @@ async def _handle_pushx(
 
 
 async def _handle_pop(end: ListEnd, client: RedisCommandContext, arguments: list[bytes]) -> Reply:
-    key, *counts = arguments
-    if len(counts) > 1:
+    key, *count_arguments = arguments
+    if len(count_arguments) > 1:
         raise wrong_arity_error(f"{end[0]}pop")
-    if (count := parse_integer(counts[0], _NOT_POSITIVE_ERROR) if counts else 1) < 0:
+    if (
+        count := parse_integer(count_arguments[0], _NOT_POSITIVE_ERROR) if count_arguments else 1
+    ) < 0:
         raise RedisError(_NOT_POSITIVE_ERROR)
     name = await _checked_list_name(client, key, "take from")
     if not count:
@@ -77,8 +79,8 @@ async def _handle_pop(end: ListEnd, client: RedisCommandContext, arguments: list
     with _begin_pop(client, end) as pop:
         await pop.take([name], count)
     if not pop.elements:
-        return NULL_ARRAY if counts else None
-    return _send_pop_reply(client, pop, pop.elements if counts else pop.elements[0])
+        return NULL_ARRAY if count_arguments else None
+    return _send_pop_reply(client, pop, pop.elements if count_arguments else pop.elements[0])
 
 
 async def _handle_blocking_pop(

@@ -27,7 +27,7 @@ from streamlog.protocols.redis.commands import (
 from streamlog.protocols.redis.resp import NO_REPLY, RedisError, Reply, encode
 from streamlog.serving.pauses import iterate_with_pauses
 
-_COMMAND_PREFIX_BY_KIND: Final = {EXACT: "", GLOB: "p"}
+_COMMAND_PREFIX_BY_MATCH_TYPE: Final = {EXACT: "", GLOB: "p"}
 
 
 class RedisSubscriptions:
@@ -57,66 +57,73 @@ def _send_to_subscriber(
     )
 
 
-def _to_push_type_if_resp3(client: RedisCommandContext, array: bytes) -> bytes:
-    return b">" + array[1:] if client.resp_version == 3 else array
+def _to_push_type_if_resp3(client: RedisCommandContext, encoded_array: bytes) -> bytes:
+    return b">" + encoded_array[1:] if client.resp_version == 3 else encoded_array
 
 
 def _send_subscription_confirmation(
-    client: RedisCommandContext, command_name: str, name: bytes | None
+    client: RedisCommandContext, command_name: str, channel_or_pattern: bytes | None
 ) -> None:
     client.output.add(
         _to_push_type_if_resp3(
-            client, encode([command_name, name, client.subscription_count], client.resp_version)
+            client,
+            encode(
+                [command_name, channel_or_pattern, client.subscription_count], client.resp_version
+            ),
         )
     )
 
 
-async def _handle_subscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
-    state = client.get_or_create_state(RedisSubscriptions)
+async def _handle_subscribe(
+    match_type: str, client: RedisCommandContext, names: list[bytes]
+) -> Reply:
+    subscriptions = client.get_or_create_state(RedisSubscriptions)
     new_subscriptions = dict[bytes, LiveSubscription]()
-    with state.deliveries.paused():
+    with subscriptions.deliveries.paused():
         try:
             async for name in iterate_with_pauses(names):
                 if (
                     name not in new_subscriptions
-                    and name not in state.subscriptions_by_kind_and_name[kind]
+                    and name not in subscriptions.subscriptions_by_kind_and_name[match_type]
                 ):
-                    new_subscriptions[name] = state.subscriber.subscribe(
-                        kind, _parse_channel_name(name)
+                    new_subscriptions[name] = subscriptions.subscriber.subscribe(
+                        match_type, _parse_channel_name(name)
                     )
         except (RedisError, StreamlogError):
             async for subscription in iterate_with_pauses(new_subscriptions.values()):
-                state.subscriber.unsubscribe(subscription)
+                subscriptions.subscriber.unsubscribe(subscription)
             raise
-        await state.subscriber.wait_until_announced()
+        await subscriptions.subscriber.wait_until_announced()
         async for name in iterate_with_pauses(names):
             if (new_subscription := new_subscriptions.pop(name, None)) is not None:
-                new_subscription.tag = _message_prefix(kind, name)
-                state.subscriptions_by_kind_and_name[kind][name] = new_subscription
+                new_subscription.tag = _message_prefix(match_type, name)
+                subscriptions.subscriptions_by_kind_and_name[match_type][name] = new_subscription
                 client.subscription_count += 1
             _send_subscription_confirmation(
-                client, f"{_COMMAND_PREFIX_BY_KIND[kind]}subscribe", name
+                client, f"{_COMMAND_PREFIX_BY_MATCH_TYPE[match_type]}subscribe", name
             )
     return NO_REPLY
 
 
-def _message_prefix(kind: str, name: bytes) -> bytes:
-    if kind == EXACT:
+def _message_prefix(match_type: str, channel_or_pattern: bytes) -> bytes:
+    if match_type == EXACT:
         return b"*3\r\n$7\r\nmessage\r\n"
-    return b"*4\r\n$8\r\npmessage\r\n" + encode(name, 2)
+    return b"*4\r\n$8\r\npmessage\r\n" + encode(channel_or_pattern, 2)
 
 
-async def _handle_unsubscribe(kind: str, client: RedisCommandContext, names: list[bytes]) -> Reply:
-    state = client.get_or_create_state(RedisSubscriptions)
-    command_name = f"{_COMMAND_PREFIX_BY_KIND[kind]}unsubscribe"
-    subscriptions_by_name = state.subscriptions_by_kind_and_name[kind]
+async def _handle_unsubscribe(
+    match_type: str, client: RedisCommandContext, names: list[bytes]
+) -> Reply:
+    subscriptions = client.get_or_create_state(RedisSubscriptions)
+    command_name = f"{_COMMAND_PREFIX_BY_MATCH_TYPE[match_type]}unsubscribe"
+    subscriptions_by_name = subscriptions.subscriptions_by_kind_and_name[match_type]
     if not (names := names or list(subscriptions_by_name)):
         _send_subscription_confirmation(client, command_name, None)
     async for name in iterate_with_pauses(names):
         if name in subscriptions_by_name:
-            state.subscriber.unsubscribe(subscriptions_by_name[name])
-    await state.subscriber.wait_until_announced()
-    await state.deliveries.wait_until_sent()
+            subscriptions.subscriber.unsubscribe(subscriptions_by_name[name])
+    await subscriptions.subscriber.wait_until_announced()
+    await subscriptions.deliveries.wait_until_sent()
     async for name in iterate_with_pauses(names):
         if subscriptions_by_name.pop(name, None) is not None:
             client.subscription_count -= 1
@@ -128,16 +135,19 @@ class _RedisPublisher:
     """Handles the PUBLISH commands of one connection."""
 
     def __init__(self, client: RedisCommandContext) -> None:
-        refusals: dict[int, StreamlogError] = {}
+        error_by_message_number: dict[int, StreamlogError] = {}
         listener = PublishOnlyListener(
-            lambda numbers, error: refusals.update(dict.fromkeys(numbers, error))
+            lambda message_numbers, error: error_by_message_number.update(
+                dict.fromkeys(message_numbers, error)
+            )
         )
-        self._error_by_message_number = refusals
+        self._error_by_message_number = error_by_message_number
         self._subscriber = client.get_or_create_state(RedisSubscriptions).subscriber
         self._publisher = client.session.open_channel(listener).publisher
         self._previous_channel: bytes | None = None
         self._previous_envelope = Envelope()
-        """The envelope of the previous message. Reusing it saves routing it again."""
+        """The routing key and properties of the last published message, cached to avoid routing them again.
+        """
 
     def publish(self, name: bytes, body: bytes) -> DeferredReply:
         if name != self._previous_channel:
@@ -146,15 +156,15 @@ class _RedisPublisher:
                 Envelope(TOPIC_EXCHANGE, _parse_channel_name(name), {"qos": 0}),
             )
         self._publisher.publish(self._previous_envelope, body)
-        receivers = self._subscriber.count_receivers(self._previous_envelope.routing_key)
+        receiver_count = self._subscriber.count_receivers(self._previous_envelope.routing_key)
         return DeferredReply(
-            partial(self._reply_when_stored, self._publisher.published_count, receivers)
+            partial(self._reply_when_stored, self._publisher.published_count, receiver_count)
         )
 
-    async def _reply_when_stored(self, number: int, receivers: int) -> Reply:
+    async def _reply_when_stored(self, message_number: int, receiver_count: int) -> Reply:
         await self._publisher.wait_until_stored()
-        refusal = self._error_by_message_number.pop(number, None)
-        return receivers if refusal is None else RedisError.from_error(refusal)
+        refusal = self._error_by_message_number.pop(message_number, None)
+        return receiver_count if refusal is None else RedisError.from_error(refusal)
 
 
 async def _handle_publish(client: RedisCommandContext, arguments: list[bytes]) -> DeferredReply:
@@ -165,19 +175,19 @@ async def _handle_pubsub_channels(client: RedisCommandContext, arguments: list[b
     if len(arguments) > 1:
         raise wrong_arity_error("pubsub|channels")
     matches = compile_glob(_parse_channel_name(arguments[0]) if arguments else "*")
-    counts = await client.get_or_create_state(RedisSubscriptions).subscriber.subscription_counts(
-        EXACT
-    )
-    return [name async for name in iterate_with_pauses(counts) if matches(name)]
+    subscription_counts = await client.get_or_create_state(
+        RedisSubscriptions
+    ).subscriber.subscription_counts(EXACT)
+    return [name async for name in iterate_with_pauses(subscription_counts) if matches(name)]
 
 
 async def _handle_pubsub_numsub(client: RedisCommandContext, names: list[bytes]) -> Reply:
-    counts = await client.get_or_create_state(RedisSubscriptions).subscriber.subscription_counts(
-        EXACT
-    )
+    subscription_counts = await client.get_or_create_state(
+        RedisSubscriptions
+    ).subscriber.subscription_counts(EXACT)
     reply = list[bytes | int]()
     async for name in iterate_with_pauses(names):
-        reply += name, counts.get(_parse_channel_name(name), 0)
+        reply += name, subscription_counts.get(_parse_channel_name(name), 0)
     return reply
 
 

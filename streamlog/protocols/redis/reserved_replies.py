@@ -1,4 +1,7 @@
-"""Keeps the order of replies that become known in callbacks, and not in the connection's task."""
+"""Sends a Redis connection's replies in command order when callbacks produce them out of order.
+
+These callbacks, such as that of a commit, run outside the connection's task.
+"""
 
 from __future__ import annotations
 
@@ -16,14 +19,17 @@ class ReservedReplies:
     def __init__(self, send: Callable[[Reply], None]) -> None:
         self._send = send
         self.places: deque[list[Reply]] = deque()
-        """One list for each unsent reply, oldest first. It is empty until the reply is known."""
+        """The placeholders of the unsent replies, oldest first.
+
+        Each placeholder is a list that is empty until its reply is known, and then holds that reply.
+        """
         self._all_sent = Wakeup()
 
     def reserve(self) -> Callable[[Reply], None]:
-        """Reserve the next place, and return the function that fills it."""
-        place: list[Reply] = []
-        self.places.append(place)
-        return partial(self._fill, place)
+        """Reserve the next position in the order of replies, and return a callback that takes that reply."""
+        reply_slot: list[Reply] = []
+        self.places.append(reply_slot)
+        return partial(self._set_reply_and_send_ready, reply_slot)
 
     async def wait_until_sent(self) -> None:
         """Wait until every reserved reply was sent. Only one task may wait."""
@@ -35,10 +41,10 @@ class ReservedReplies:
         self.places.clear()
         self._send = lambda _: None
 
-    def _fill(self, place: list[Reply], reply: Reply) -> None:
-        place.append(reply)
-        places = self.places
-        while places and places[0]:
-            self._send(places.popleft()[0])
-        if not places:
+    def _set_reply_and_send_ready(self, reply_slot: list[Reply], reply: Reply) -> None:
+        reply_slot.append(reply)
+        reply_slots = self.places
+        while reply_slots and reply_slots[0]:
+            self._send(reply_slots.popleft()[0])
+        if not reply_slots:
             self._all_sent.notify()

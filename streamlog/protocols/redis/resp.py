@@ -22,9 +22,9 @@ ARGUMENT_OVERHEAD_BYTES: Final = 48
 """Each argument counts as this much memory, besides its content."""
 SMALL_COMMAND_BYTES: Final = 4 << 10
 
-_SMALL_COUNT_LINE: Final = re.compile(rb"\*([1-9]\d?)\r\n")
+_SMALL_ARRAY_HEADER_PATTERN: Final = re.compile(rb"\*([1-9]\d?)\r\n")
 _get_length_line: Final = [b"$%d" % size for size in range(SMALL_COMMAND_BYTES)].__getitem__
-_LENGTH_BYTES_MAX: Final = 24
+_LENGTH_LINE_BYTES_MAX: Final = 24
 _LENGTH_LINE: Final = re.compile(rb".(0|-?[1-9]\d{0,18})\r\n")
 _INLINE_WORD: Final = re.compile(
     rb"""([^\s"']*+)(?:"((?>\\.|[^"\\])*+)"|'((?>\\'|[^'])*+)')?(?:\s++|\Z)"""
@@ -83,8 +83,8 @@ NULL_ARRAY: Final = EncodedReply(b"*-1\r\n", b"_\r\n")
 NO_REPLY: Final = EncodedReply(b"")
 
 
-def encode(reply: Reply, version: int) -> bytes:
-    """Encode a reply in RESP2 or RESP3, depending on `version`."""
+def encode(reply: Reply, resp_version: int) -> bytes:
+    """Encode a reply in RESP2 or RESP3, depending on `resp_version`."""
     if isinstance(reply, str):
         reply = reply.encode(errors="surrogateescape")
     if isinstance(reply, bytes):
@@ -94,15 +94,17 @@ def encode(reply: Reply, version: int) -> bytes:
     if reply is None:
         reply = EncodedReply(b"$-1\r\n", b"_\r\n")
     if isinstance(reply, EncodedReply):
-        return (version == 3 and reply.resp3) or reply.resp2
+        return (resp_version == 3 and reply.resp3) or reply.resp2
     if isinstance(reply, RedisError):
         return b"-%b\r\n" % re.sub(rb"[\r\n]", b" ", str(reply).encode(errors="replace"))
     if isinstance(reply, Mapping):
-        head = b"%%%d\r\n" % len(reply) if version == 3 else b"*%d\r\n" % (2 * len(reply))
+        aggregate_header = (
+            b"%%%d\r\n" % len(reply) if resp_version == 3 else b"*%d\r\n" % (2 * len(reply))
+        )
         reply = [element for map_entry in reply.items() for element in map_entry]
     else:
-        head = b"*%d\r\n" % len(reply)
-    return b"".join([head, *[encode(element, version) for element in reply]])
+        aggregate_header = b"*%d\r\n" % len(reply)
+    return b"".join([aggregate_header, *[encode(element, resp_version) for element in reply]])
 
 
 class RedisCommandLimits(NamedTuple):
@@ -124,12 +126,13 @@ LIMITS_AFTER_LOGIN: Final = RedisCommandLimits(
 
 
 def peek_small_command(buffer: bytearray) -> tuple[list[bytes], int] | None:
-    """Return the words and the size of an ordinary command at the start of the buffer, or else None.
+    """Parse a small Redis command at the start of the buffer by a fast path, without removing it.
 
-    An ordinary command is complete, has at most SMALL_COMMAND_BYTES and 99 words, and has no line end in
-    a word. It is within LIMITS_AFTER_LOGIN, and can be split without a step for each word.
+    Return its words (name and arguments) and its size in bytes, or None if the fast path does not
+    apply. The command must be complete, have at most SMALL_COMMAND_BYTES and 99 words, and have no CRLF
+    in a word. Such a command is within LIMITS_AFTER_LOGIN, and can be split without a Python loop.
     """
-    if (count_match := _SMALL_COUNT_LINE.match(buffer)) is None:
+    if (count_match := _SMALL_ARRAY_HEADER_PATTERN.match(buffer)) is None:
         return None
     line_count = 2 * int(count_match[1]) + 1
     data = bytes(buffer[:SMALL_COMMAND_BYTES])
@@ -151,7 +154,7 @@ class RespDecoder:
 
     @property
     def is_between_commands(self) -> bool:
-        """Whether no part of a command has been taken or searched, so that others may take commands."""
+        """Whether the decoder holds no partly parsed command, so other code may parse the buffer's next one."""
         return not (self._expected_argument_count or self._searched_bytes)
 
     def take_command(self, buffer: bytearray, limits: RedisCommandLimits) -> list[bytes] | None:
@@ -226,11 +229,11 @@ class RespDecoder:
         return words
 
 
-def _match_length_line(buffer: bytearray, kind: str) -> re.Match[bytes] | None:
-    head = _LENGTH_LINE.match(buffer)
-    if head is None and (len(buffer) >= _LENGTH_BYTES_MAX or b"\n" in buffer):
-        raise _protocol_error(f"invalid {kind} length")
-    return head
+def _match_length_line(buffer: bytearray, resp_type_name: str) -> re.Match[bytes] | None:
+    length_match = _LENGTH_LINE.match(buffer)
+    if length_match is None and (len(buffer) >= _LENGTH_LINE_BYTES_MAX or b"\n" in buffer):
+        raise _protocol_error(f"invalid {resp_type_name} length")
+    return length_match
 
 
 def _unescape(escape: re.Match[bytes]) -> bytes:

@@ -35,7 +35,7 @@ async def _log_in(client: RedisCommandContext, credentials: list[bytes]) -> None
 
 async def _handle_hello(client: RedisCommandContext, arguments: list[bytes]) -> Reply:
     version = client.resp_version
-    name = client.details["name"]
+    client_name = client.details["name"]
     credentials = []
     index = 1
     if arguments:
@@ -50,7 +50,7 @@ async def _handle_hello(client: RedisCommandContext, arguments: list[bytes]) -> 
                 credentials = [user, secret]
                 index = index + 3
             case b"setname", word, *_:
-                name = _parse_client_name_or_info(word, "Client names")
+                client_name = _parse_client_name_or_info(word, "Client names")
                 index = index + 2
             case _:
                 raise RedisError(
@@ -58,7 +58,7 @@ async def _handle_hello(client: RedisCommandContext, arguments: list[bytes]) -> 
                 )
     await _log_in(client, credentials)
     client.resp_version = version
-    client.details |= {"protocol": f"Redis RESP{version}", "name": name}
+    client.details |= {"protocol": f"Redis RESP{version}", "name": client_name}
     return {
         "server": "redis",
         "version": REDIS_VERSION,
@@ -95,9 +95,9 @@ async def _handle_reset(client: RedisCommandContext, _: list[bytes]) -> Reply:
 
 
 async def _handle_select(_: RedisCommandContext, arguments: list[bytes]) -> Reply:
-    if number := parse_integer(arguments[0]):
+    if database_index := parse_integer(arguments[0]):
         raise RedisError(
-            f"ERR DB index is out of range: streamlog has only database 0, not {number}. To keep"
+            f"ERR DB index is out of range: streamlog has only database 0, not {database_index}. To keep"
             " applications apart, log in to a virtual host with the user name VHOST:USER."
         )
     return OK

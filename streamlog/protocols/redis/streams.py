@@ -85,16 +85,20 @@ def entry_reply(entry: StreamEntry) -> Reply:
     )
 
 
-async def find_stream(client: RedisCommandContext, key: bytes, verb: str) -> TopicStream | None:
+async def find_stream(
+    client: RedisCommandContext, key: bytes, permission_verb: str
+) -> TopicStream | None:
     """Return the stream with this key, or None. Raises RedisError if the key belongs to a list."""
-    if (stream := await client.session.streams.find(key, verb)) is None:
+    if (stream := await client.session.streams.find(key, permission_verb)) is None:
         await _check_is_not_list(client, key)
     return stream
 
 
 async def _check_is_not_list(client: RedisCommandContext, key: bytes) -> None:
-    is_pushed = client.bundle and client.bundle.has_queue(key.decode(errors="replace"))
-    if is_pushed or await client.session.lists.exists(key):
+    is_pushed_in_transaction = client.bundle and client.bundle.has_queue(
+        key.decode(errors="replace")
+    )
+    if is_pushed_in_transaction or await client.session.lists.exists(key):
         raise RedisError(WRONG_TYPE_ERROR)
 
 
@@ -152,7 +156,11 @@ def _parse_non_negative(option: str, word: bytes) -> int:
 
 
 def _parse_xadd(words: list[bytes]) -> tuple[StreamTrim | None, bool, list[bytes]]:
-    """Return XADD's trim, whether it may create the stream, and the entry's fields."""
+    """Parse XADD's arguments into three values. Raises RedisError.
+
+    They are the MAXLEN or MINID limit (or None), whether a missing stream may be created, and the
+    entry's alternating field names and values.
+    """
     trim, may_create, id_and_fields = (
         (None, True, words[1:]) if words[1] == b"*" else _parse_trim_options(words)
     )
@@ -176,10 +184,14 @@ def _xadd_reply(result: EntryId | StreamlogError, *, may_create: bool) -> Reply:
 def _try_start_xadd(client: RedisCommandContext, words: list[bytes]) -> bool:
     trim, may_create, fields = _parse_xadd(words)
     streams = client.session.streams
-    if (addition := streams.try_prepare(words[0], fields, trim, may_create=may_create)) is None:
+    if (
+        prepared_entry := streams.try_prepare(words[0], fields, trim, may_create=may_create)
+    ) is None:
         return False
     send_reply = client.reserve_reply()
-    streams.store(addition, lambda result: send_reply(_xadd_reply(result, may_create=may_create)))
+    streams.store(
+        prepared_entry, lambda result: send_reply(_xadd_reply(result, may_create=may_create))
+    )
     return True
 
 
@@ -239,11 +251,11 @@ async def _handle_xrange(
         if (stream := await find_stream(client, words[0], "take from")) is None or count == 0:
             return NULL_ARRAY if stream else []
         bounds = await stream.read_bounds()
-        start, end = [
+        start_offset, end_offset = [
             await stream.first_offset_from_id(entry_id, bounds)
             for entry_id in (first_id, last_id.plus(1))
         ]
-        bounds = bounds._replace(start=start, end=end)
+        bounds = bounds._replace(start=start_offset, end=end_offset)
         entries = await reader.read_entries(stream, bounds, count or 0, backwards=backwards)
     return list(map(entry_reply, entries))
 

@@ -45,7 +45,7 @@ from streamlog.protocols.messaging.login import GUEST, is_token
 from streamlog.protocols.messaging.resources import MessagingResources
 from streamlog.protocols.messaging.service import create_connection_service
 from streamlog.protocols.servicebus import operations, rules
-from streamlog.protocols.servicebus.errors import NO_DEFERRAL, argument_error
+from streamlog.protocols.servicebus.errors import DEFERRAL_UNSUPPORTED_MESSAGE, argument_error
 from streamlog.protocols.servicebus.requests import (
     CBS_ADDRESS,
     MANAGEMENT_SUFFIX,
@@ -59,7 +59,10 @@ from streamlog.protocols.servicebus.sessions import OPERATIONS as SESSION_OPERAT
 
 SERVICE: Final = "SERVICEBUS"
 IDLE_TIMEOUT_MS: Final = 360_000
-"""The idle timeout. It exceeds the longest lock, because a client may be silent while it works."""
+"""The connection's idle timeout, which is longer than the longest lock on a message.
+
+A client may send nothing while it processes a locked message.
+"""
 FRAMES_BEFORE_LOGIN_MAX: Final = 100
 OPERATIONS: Final[dict[str, Operation]] = {
     **rules.OPERATIONS,
@@ -67,7 +70,7 @@ OPERATIONS: Final[dict[str, Operation]] = {
     **operations.OPERATIONS,
 }
 """The operations of `$management`, by their names."""
-_HOW_TO_SIGN: Final = (
+_SHARED_ACCESS_KEY_ADVICE: Final = (
     "SharedAccessKey must be an API key from `streamlog key create USER --shared-access`, and"
     " SharedAccessKeyName must be that key's id"
 )
@@ -104,7 +107,10 @@ class ServiceBusConnection(Amqp1Connection):
         self._client: Amqp1ConnectionContext | None = None
         self._client_details: dict[str, str] = {}
         self._signature_scopes: SignatureScopes | None = None
-        """The connection's signatures, or None if its login is not a signature."""
+        """The addresses that the connection's shared access signatures cover.
+
+        It is None if the connection did not log in with such a signature.
+        """
         self._logs_in_with_cbs_token = False
         self._frame_count = 0
         self._idle_timeout_ms = IDLE_TIMEOUT_MS
@@ -174,7 +180,7 @@ class ServiceBusConnection(Amqp1Connection):
             await self._handle_put_token(self._client, _parse_token(body))
             return {}
         if operation == "com.microsoft:receive-by-sequence-number":
-            raise unsupported_error(NO_DEFERRAL)
+            raise unsupported_error(DEFERRAL_UNSUPPORTED_MESSAGE)
         if address == CBS_ADDRESS or operation not in OPERATIONS:
             raise unsupported_error(f"the operation {operation!a:.80} is not supported")
         if not isinstance(body, dict):
@@ -198,7 +204,7 @@ class ServiceBusConnection(Amqp1Connection):
         self, client: Amqp1ConnectionContext, credential: SharedAccessSignature | str | None
     ) -> None:
         login = self._login
-        roles = self._login.roles
+        previous_roles = self._login.roles
         if self.must_log_in:
             await self._log_in_with(credential)
             try:
@@ -209,7 +215,9 @@ class ServiceBusConnection(Amqp1Connection):
         elif isinstance(credential, str) and login.session.user:
             await login.authenticate(credential)
             self._signature_scopes = None
-            if login.roles != roles:  # The core's session keeps the roles with which it was opened.
+            if (
+                login.roles != previous_roles
+            ):  # The core's session keeps the roles with which it was opened.
                 self._ask_to_reconnect("the new token has other roles")
         elif isinstance(credential, SharedAccessSignature) and self._signature_scopes is not None:
             if credential.key_id != self._signature_scopes.key_id:
@@ -294,7 +302,9 @@ def _with_login_advice(replacement_message: str = "") -> Iterator[None]:
     except StreamlogError as error:
         if (code := Amqp1Error.from_error(error).code) is not Amqp1Condition.UNAUTHORIZED_ACCESS:
             raise
-        raise Amqp1Error(code, f"{replacement_message or error.message}. {_HOW_TO_SIGN}") from None
+        raise Amqp1Error(
+            code, f"{replacement_message or error.message}. {_SHARED_ACCESS_KEY_ADVICE}"
+        ) from None
 
 
 def _parse_token(token: Any) -> SharedAccessSignature | str | None:

@@ -1,4 +1,4 @@
-"""Provides refusals in the form from which Azure's SDKs choose the class of their exception."""
+"""Builds the AMQP errors of Service Bus, with the conditions that Azure's SDKs map to exceptions."""
 
 from __future__ import annotations
 
@@ -9,7 +9,9 @@ from typing import Final
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.protocols.amqp1.errors import Amqp1Condition, Amqp1Error
 
-NO_DEFERRAL: Final = "deferral is not supported; schedule a copy and complete the message instead"
+DEFERRAL_UNSUPPORTED_MESSAGE: Final = (
+    "deferral is not supported; schedule a copy and complete the message instead"
+)
 NO_TRANSACTIONS: Final = "transactions are not supported; send and settle without one"
 
 

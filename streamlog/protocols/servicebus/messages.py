@@ -39,7 +39,10 @@ DEAD_LETTER_REASON = "DeadLetterReason"
 DEAD_LETTER_DESCRIPTION = "DeadLetterErrorDescription"
 TIMESTAMP: Final = NUMBER_CLASSES["timestamp"]
 EMPTY_SESSION_NAME: Final = "$empty"
-"""The core's name for the session whose id is empty. To the core, an empty id means no session."""
+"""The name under which a Service Bus session with an empty id is stored.
+
+It is needed because `streamlog.messaging` treats an empty id as no session.
+"""
 _SCHEDULED_TIME_ANNOTATION: Final = "x-opt-scheduled-enqueue-time"
 _LOCK_TOKEN: Final = Symbol("x-opt-lock-token")
 _NEVER_MS: Final = 253_402_300_799_000
@@ -78,12 +81,12 @@ def decode_incoming(
     """
     message = MessageSections(data, may_end_with_annotations=True)
     if (
-        late_at := message.trailing_annotations_start
+        trailing_annotations_start := message.trailing_annotations_start
     ):  # Python's SDK puts the delivery annotations last.
         data = (
             data[: message.consumer_sections_start]
-            + data[late_at:]
-            + data[message.consumer_sections_start : late_at]
+            + data[trailing_annotations_start:]
+            + data[message.consumer_sections_start : trailing_annotations_start]
         )
         message = MessageSections(data)
     message.consumer_sections_start = (
@@ -108,13 +111,13 @@ def decode_incoming(
     properties.pop("expiration", None)
     if ttl_ms and ttl_ms != SERIAL_MASK and ttl_ms <= TTL_MS_MAX:
         properties["expiration"] = str(ttl_ms)
-    due_ms = message.map_sections.get(ANNOTATIONS, {}).get(_SCHEDULED_TIME_ANNOTATION) or 0
-    if not isinstance(due_ms, int) or due_ms - now_ms > TTL_MS_MAX:
+    scheduled_at_ms = message.map_sections.get(ANNOTATIONS, {}).get(_SCHEDULED_TIME_ANNOTATION) or 0
+    if not isinstance(scheduled_at_ms, int) or scheduled_at_ms - now_ms > TTL_MS_MAX:
         raise argument_error(
-            f"{_SCHEDULED_TIME_ANNOTATION} is {due_ms!a:.40}, but must be a time within ten years"
+            f"{_SCHEDULED_TIME_ANNOTATION} is {scheduled_at_ms!a:.40}, but must be a time within ten years"
         )
-    if due_ms > now_ms:
-        properties["delay_ms"] = due_ms - now_ms
+    if scheduled_at_ms > now_ms:
+        properties["delay_ms"] = scheduled_at_ms - now_ms
     properties["delivery_mode"] = 2
     if amqp_properties.group_id == "":
         properties["group_id"] = EMPTY_SESSION_NAME
@@ -206,17 +209,21 @@ def encode_outgoing(
 
 
 def _effective_ttl_ms(envelope: Envelope, queue_ttl_ms: int | None) -> int | None:
-    text = envelope.properties.get("expiration", "")
-    own_ms = min(int(text), TTL_MS_MAX) if text.isdecimal() else None
-    return min(filter(None, (own_ms, queue_ttl_ms)), default=None)
+    expiration_text = envelope.properties.get("expiration", "")
+    message_ttl_ms = min(int(expiration_text), TTL_MS_MAX) if expiration_text.isdecimal() else None
+    return min(filter(None, (message_ttl_ms, queue_ttl_ms)), default=None)
 
 
 def _dead_letter_properties(envelope: Envelope) -> dict[str, Any]:
-    cause = _DEAD_LETTER_CAUSES.get(str((envelope.headers or {}).get("x-last-death-reason")), ())
-    own_properties = {
+    reason_and_description = _DEAD_LETTER_CAUSES.get(
+        str((envelope.headers or {}).get("x-last-death-reason")), ()
+    )
+    rejection_properties = {
         name: to_property_value(value) for name, value in rejection_headers(envelope).items()
     }
     return (
-        dict(zip((DEAD_LETTER_REASON, DEAD_LETTER_DESCRIPTION), cause, strict=False))
-        | own_properties
+        dict(
+            zip((DEAD_LETTER_REASON, DEAD_LETTER_DESCRIPTION), reason_and_description, strict=False)
+        )
+        | rejection_properties
     )

@@ -13,7 +13,7 @@ from streamlog.protocols.amqp1.messages import to_headers
 from streamlog.protocols.amqp1.values import array_of
 from streamlog.protocols.servicebus import messages
 from streamlog.protocols.servicebus.errors import (
-    NO_DEFERRAL,
+    DEFERRAL_UNSUPPORTED_MESSAGE,
     argument_error,
     lock_lost_error,
     translate_missing_entity,
@@ -27,9 +27,10 @@ _OUTCOME_BY_STATUS: Final[dict[str, SettleOutcome]] = {
 
 
 def property_changes(outcome: SettleOutcome, properties: dict[Any, Any] | None) -> Table | None:
-    """Convert the properties that a client wants to set on a message while settling it to headers.
+    """Return the headers for the properties that a client wants to set on a message that it settles.
 
-    Raises Amqp1Error unless the message is being dead-lettered, the only case that allows this.
+    Return None if there are none. Raises Amqp1Error if there are some and the message is not being
+    dead-lettered, which is the only outcome that may change properties.
     """
     changes = {name: value for name, value in (properties or {}).items() if value is not None}
     if changes and outcome != "rejected":
@@ -44,28 +45,30 @@ def _lock_tokens(request: ManagementRequest) -> list[bytes]:
 
 
 async def _renew_lock(request: ManagementRequest) -> Response:
-    if (times_ms := await request.session.locks.renew(_lock_tokens(request))) is None:
+    if (lock_expiry_times_ms := await request.session.locks.renew(_lock_tokens(request))) is None:
         raise lock_lost_error()
-    return {"expirations": array_of(messages.TIMESTAMP, times_ms)}
+    return {"expirations": array_of(messages.TIMESTAMP, lock_expiry_times_ms)}
 
 
 async def _update_disposition(request: ManagementRequest) -> Response:
     if (status := request.argument("disposition-status", str)) == "defered":  # Azure spells it so.
-        raise unsupported_error(NO_DEFERRAL)
+        raise unsupported_error(DEFERRAL_UNSUPPORTED_MESSAGE)
     if (outcome := _OUTCOME_BY_STATUS.get(status)) is None:
         raise argument_error(
             f"the disposition-status {status!a:.40} is none of {', '.join(_OUTCOME_BY_STATUS)}"
         )
-    cause = {
+    dead_letter_properties = {
         messages.DEAD_LETTER_REASON: request.argument("deadletter-reason", str, None) or None,
         messages.DEAD_LETTER_DESCRIPTION: request.argument("deadletter-description", str, None)
         or None,
     }
-    changes = property_changes(outcome, cause | request.argument("properties-to-modify", dict, {}))
-    results = [
+    changes = property_changes(
+        outcome, dead_letter_properties | request.argument("properties-to-modify", dict, {})
+    )
+    pending_settlements = [
         request.session.locks.settle(token, outcome, changes) for token in _lock_tokens(request)
     ]
-    if not all([await result for result in results]):
+    if not all([await result for result in pending_settlements]):
         raise lock_lost_error()
     return {}
 

@@ -26,7 +26,10 @@ from streamlog.protocols.servicebus.messages import EnqueuedBusMessage, encode_o
 from streamlog.v1.record_pb2 import Record
 
 ENDED_LOCKS_KEPT: Final = 100
-"""A link forgets its ended locks once they outnumber its active locks by this many."""
+"""How many tokens of expired or settled message locks a link tolerates before it purges them.
+
+The purge happens when these tokens outnumber the link's active locks by more than this.
+"""
 
 
 class BusReceiverLink(ConsumerLink):
@@ -46,15 +49,17 @@ class BusReceiverLink(ConsumerLink):
         self.entity, self.attach_properties = entity, dict[Symbol, Any]()
         """The link properties that the node sends in its `attach` frame."""
         self.lock_tokens: dict[int, bytes] = {}
-        """The lock tokens of the messages that were sent, by their numbers in the channel."""
+        """The lock token of each sent message, by its delivery number in the link's messaging channel."""
         self._unsent_positions_and_locks: dict[int, tuple[QueuePosition, MessageLock | None]] = {}
         self._queue_ttl_ms: int | None = None
 
     async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         session = self.client.session
         self.is_presettled = attach.snd_settle_mode == 1
-        topic = (await session.core.current_topology()).exchange(session.vhost, self.entity)
-        with translate_missing_entity(self.entity, is_topic=topic is not None):
+        topic_exchange = (await session.core.current_topology()).exchange(
+            session.vhost, self.entity
+        )
+        with translate_missing_entity(self.entity, is_topic=topic_exchange is not None):
             queue = await session.find_queue(self.entity, "take from")
             self._consumer = await self._subscribe(attach, queue)
         self._queue_ttl_ms = queue_options(queue.arguments).message_ttl_ms
@@ -71,8 +76,8 @@ class BusReceiverLink(ConsumerLink):
         """Return the error for a client that settles a message after losing its lock."""
         return lock_lost_error()
 
-    def _lock_message(self, number: int) -> MessageLock:
-        return self.client.session.locks.lock(self.channel, number)
+    def _lock_message(self, delivery_number: int) -> MessageLock:
+        return self.client.session.locks.lock(self.channel, delivery_number)
 
     def deliver(
         self,
@@ -85,34 +90,38 @@ class BusReceiverLink(ConsumerLink):
     ) -> None:
         unsettled_numbers = self.channel.unsettled
         if len(self.lock_tokens) > 2 * len(unsettled_numbers) + ENDED_LOCKS_KEPT:
-            for number in [
+            for delivery_number in [
                 locked_number
                 for locked_number in self.lock_tokens
                 if locked_number not in unsettled_numbers
             ]:
-                del self.lock_tokens[number]
-                self.unsettled.pop(self._delivery_id_by_number.pop(number), None)
-        for number, position in enumerate(consumer.positions, first_delivery_number):
-            self._unsent_positions_and_locks[number] = (
+                del self.lock_tokens[delivery_number]
+                self.unsettled.pop(self._delivery_id_by_number.pop(delivery_number), None)
+        for delivery_number, position in enumerate(consumer.positions, first_delivery_number):
+            self._unsent_positions_and_locks[delivery_number] = (
                 position,
-                None if self.is_presettled else self._lock_message(number),
+                None if self.is_presettled else self._lock_message(delivery_number),
             )
         super().deliver(
             consumer, first_delivery_number, records, redelivered=redelivered, failures=failures
         )
 
-    def _encode_message(self, number: int, record: Record, failures: int) -> tuple[bytes, None]:
-        position, lock = self._unsent_positions_and_locks.pop(number)
+    def _encode_message(
+        self, delivery_number: int, record: Record, failed_delivery_count: int
+    ) -> tuple[bytes, None]:
+        position, lock = self._unsent_positions_and_locks.pop(delivery_number)
         self.tag = lock.token if lock else b""  # The SDKs take any other tag for a lock token.
         if lock:
-            self.lock_tokens[number] = lock.token
+            self.lock_tokens[delivery_number] = lock.token
         return encode_outgoing(
-            EnqueuedBusMessage(record, *position, failures), self._queue_ttl_ms, lock
+            EnqueuedBusMessage(record, *position, failed_delivery_count), self._queue_ttl_ms, lock
         ), None
 
-    def _settle_in_messaging_core(self, numbers: list[int], outcome: SettleOutcome) -> None:
-        for number in numbers:
-            self._unsent_positions_and_locks.pop(number, None)
+    def _settle_in_messaging_core(
+        self, delivery_numbers: list[int], outcome: SettleOutcome
+    ) -> None:
+        for delivery_number in delivery_numbers:
+            self._unsent_positions_and_locks.pop(delivery_number, None)
         super()._settle_in_messaging_core(
-            [number for number in numbers if number in self.channel.unsettled], outcome
+            [number for number in delivery_numbers if number in self.channel.unsettled], outcome
         )

@@ -61,36 +61,42 @@ class ManagementRequest:
 
     client: Amqp1ConnectionContext
     entity: str
-    """The entity's name in the core. The operation must check its existence and the permission."""
+    """The name of the addressed queue, topic or subscription, as `streamlog.messaging` knows it.
+
+    The operation itself must check that it exists, and that the user has permission.
+    """
     body: dict[Any, Any]
     receivers: list[BusReceiverLink]
-    """The connection's receivers of that entity."""
+    """The connection's receiver links for the queue or subscription that the request addresses."""
 
     @property
     def session(self) -> MessagingSession:
         """The connection's `MessagingSession`, which is unrelated to Service Bus's message sessions."""
         return self.client.session
 
-    def argument(self, name: str, kind: type, default: Any = ...) -> Any:
-        """Return a named value from the request's body, and check that it has the type `kind`.
+    def argument(self, name: str, expected_type: type, default: Any = ...) -> Any:
+        """Return a named value from the request's body, and check that it has the type `expected_type`.
 
         A missing value is an error, unless a default is given.
         """
         if (value := self.body.get(name)) is None and default is not ...:
             return default
-        if not isinstance(value, kind):
-            raise argument_error(f"{name} is {value!a:.60}, but must have the type {kind.__name__}")
+        if not isinstance(value, expected_type):
+            raise argument_error(
+                f"{name} is {value!a:.60}, but must have the type {expected_type.__name__}"
+            )
         return value
 
-    def list_argument(self, name: str, kind: type) -> list[Any]:
-        """Return a required list from the request's body, and check that its elements are of `kind`."""
+    def list_argument(self, name: str, element_type: type) -> list[Any]:
+        """Return a required list from the request's body, and check that its elements are of `element_type`."""
         value = self.body.get(name)
         elements = value.elements if isinstance(value, Array) else value
         if not (
-            isinstance(elements, list) and all(isinstance(element, kind) for element in elements)
+            isinstance(elements, list)
+            and all(isinstance(element, element_type) for element in elements)
         ):
             raise argument_error(
-                f"{name} is {elements!a:.60}, but must be an array of {kind.__name__}"
+                f"{name} is {elements!a:.60}, but must be an array of {element_type.__name__}"
             )
         return elements
 
@@ -178,14 +184,14 @@ class ManagementRequestLink(BusIncomingLink):
         if hasattr(transfer.state, "txn_id"):
             raise unsupported_error(NO_TRANSACTIONS)
         request = MessageSections(data)
-        responses = self._find_response_link(request.properties.reply_to)
+        response_link = self._find_response_link(request.properties.reply_to)
         body = (
             Amqp1ValueReader(data, request.body[0].value_at).read_value() if request.body else None
         )
         operation = str(request.map_sections.get(APPLICATION_PROPERTIES, {}).get("operation"))
         try:
             result = await self._handle_request(self._address, operation, body)
-            status = (
+            status_properties = (
                 self._status_properties(204, "No Content")
                 if result is None
                 else self._status_properties(200, "OK")
@@ -194,15 +200,17 @@ class ManagementRequestLink(BusIncomingLink):
             code = (refusal := Amqp1Error.from_error(error)).code
             code = Amqp1Condition.SERVER_BUSY if code is Amqp1Condition.CONNECTION_FORCED else code
             self.client.count_refusal(code.name)
-            result, status = (
+            result, status_properties = (
                 None,
                 self._status_properties(_STATUS_BY_CONDITION.get(code, 400), str(refusal)),
             )
-            status["errorCondition"] = Symbol(code.value)
-        head = encode_metadata_sections(
-            None, {"correlation_id": request.properties.message_id}, status
+            status_properties["errorCondition"] = Symbol(code.value)
+        metadata_sections = encode_metadata_sections(
+            None, {"correlation_id": request.properties.message_id}, status_properties
         )
-        responses.send_response(head + encode(DescribedValue(VALUE, result or None)))
+        response_link.send_response(
+            metadata_sections + encode(DescribedValue(VALUE, result or None))
+        )
         if not transfer.settled:
             self.send_disposition(transfer.delivery_id, transfer.delivery_id, ACCEPTED)
 

@@ -47,17 +47,17 @@ _CORRELATION_FILTER_KEYS: Final = (
     "correlation-id", "message-id", "to", "reply-to", "label", "session-id", "reply-to-session-id",
     "content-type",
 )  # fmt: skip
-"""The key under which a request's correlation filter has each of SYSTEM_PROPERTIES."""
+"""The field names of a correlation filter in an `add-rule` request, in the order of SYSTEM_PROPERTIES."""
 
 
 async def _add_rule(request: ManagementRequest) -> Response:
-    name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
-    if not 0 < len(name) <= NAME_CHARACTERS_MAX:
+    rule_name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
+    if not 0 < len(rule_name) <= NAME_CHARACTERS_MAX:
         raise argument_error(
-            f"the rule's name {name!a:.80} must have 1 to {NAME_CHARACTERS_MAX} characters"
+            f"the rule's name {rule_name!a:.80} must have 1 to {NAME_CHARACTERS_MAX} characters"
         )
-    if _rules_named(rules, name):
-        error_message = f"{request.entity!a} already has a rule {name!a}; remove it first"
+    if _rules_named(rules, rule_name):
+        error_message = f"{request.entity!a} already has a rule {rule_name!a}; remove it first"
         raise Amqp1Error(Amqp1Condition.ENTITY_ALREADY_EXISTS, error_message)
     if len(rules) >= RULES_MAX:
         raise limit_exceeded_error(RULES_MAX, "rules for each subscription")
@@ -66,14 +66,14 @@ async def _add_rule(request: ManagementRequest) -> Response:
         compile_binding_filter(serialize_arguments(arguments))
     except StreamlogError as error:
         raise argument_error(error.message) from None
-    await request.session.bind(topic, QUEUE, request.entity, name, arguments)
+    await request.session.bind(topic, QUEUE, request.entity, rule_name, arguments)
     return {}
 
 
 async def _remove_rule(request: ManagementRequest) -> Response:
-    name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
-    if not (matching_rules := _rules_named(rules, name)):
-        path = f"{request.entity}/rules/{name:.80}"
+    rule_name, (topic, rules) = request.argument("rule-name", str), await _topic_and_rules(request)
+    if not (matching_rules := _rules_named(rules, rule_name)):
+        path = f"{request.entity}/rules/{rule_name:.80}"
         raise Amqp1Error(
             Amqp1Condition.NOT_FOUND, f"The messaging entity {path!a} could not be found."
         )
@@ -92,11 +92,11 @@ async def _enumerate_rules(request: ManagementRequest) -> Response:
             f"skip is {skip_count} and top is {page_size}, but neither may be negative"
         )
     page = (await _topic_and_rules(request))[1][skip_count : skip_count + min(page_size, RULES_MAX)]
-    if (size := sum(len(rule.arguments) for rule in page)) > PAGE_BYTES_MAX:
+    if (page_bytes := sum(len(rule.arguments) for rule in page)) > PAGE_BYTES_MAX:
         raise limit_exceeded_error(
             PAGE_BYTES_MAX, "bytes of rules in one response; ask for fewer rules"
         )
-    request.client.work_since_yield += size
+    request.client.work_since_yield += page_bytes
     action = DescribedValue(_NO_ACTION_DESCRIPTOR, [])
     descriptions = [
         DescribedValue(_RULE_DESCRIPTOR, [_describe_filter(rule), action, rule.key])
@@ -127,22 +127,22 @@ def _nested_map_as_request(request: ManagementRequest, name: str) -> ManagementR
 def _rule_to_binding_arguments(rule: ManagementRequest) -> Table:
     if _nested_map_as_request(rule, "sql-rule-action").argument("expression", str, ""):
         raise unsupported_error("rule actions are not supported; add the rule without its action")
-    sql = _nested_map_as_request(rule, "sql-filter")
-    correlation = _nested_map_as_request(rule, "correlation-filter")
-    if bool(sql.body) == bool(correlation.body):
+    sql_filter = _nested_map_as_request(rule, "sql-filter")
+    correlation_filter = _nested_map_as_request(rule, "correlation-filter")
+    if bool(sql_filter.body) == bool(correlation_filter.body):
         raise argument_error("a rule needs either a sql-filter or a correlation-filter")
-    if sql.body:
-        return {SQL_FILTER: sql.argument("expression", str)}
+    if sql_filter.body:
+        return {SQL_FILTER: sql_filter.argument("expression", str)}
     fields = {
-        name: correlation.argument(key, str, "")
+        name: correlation_filter.argument(key, str, "")
         for name, key in zip(SYSTEM_PROPERTIES, _CORRELATION_FILTER_KEYS, strict=True)
     }
-    fields["Properties"] = correlation.argument("properties", dict, {})
+    fields["Properties"] = correlation_filter.argument("properties", dict, {})
     for name, value in fields["Properties"].items():
-        is_plain = (
+        is_supported_type = (
             isinstance(value, str | int | float) and type(value) is not NUMBER_CLASSES["timestamp"]
         )
-        if not (isinstance(name, str) and is_plain):
+        if not (isinstance(name, str) and is_supported_type):
             raise argument_error(
                 f"the filter's property {name!a:.40} must be text, a number or a boolean"
             )

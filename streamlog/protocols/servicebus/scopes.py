@@ -60,7 +60,10 @@ class SignatureScopes:
         return any(self._expiry_ms_by_path.get(path, 0) > now_ms for path in ("", *paths))
 
     def drop_expired(self, now_ms: float) -> bool:
-        """Forget the expired signatures. Return False if certainly none has expired, and else True."""
+        """Forget the expired signatures, and return whether any may have been removed.
+
+        False means that none had expired. True may also be returned if a signature was renewed in time.
+        """
         if now_ms < self._earliest_expiry_ms:
             return False
         self._expiry_ms_by_path = {

@@ -36,8 +36,8 @@ async def resolve_destination(client: Amqp1ConnectionContext, entity: str) -> Ad
             f"cannot send to {entity!a:.260}; send to its queue or topic instead"
         )
     topology = await client.session.core.current_topology()
-    key = (client.session.vhost, entity)
-    is_topic = key not in topology.queues and topology.exchange(*key)
+    vhost_and_name = (client.session.vhost, entity)
+    is_topic = vhost_and_name not in topology.queues and topology.exchange(*vhost_and_name)
     address = Address(entity if is_topic else "", entity)
     with translate_missing_entity(entity):
         await client.endpoints.prepare(address)
@@ -96,7 +96,10 @@ class BusSenderLink(BusIncomingLink, NullChannelListener):
         self._address = Address("", entity)
         self.channel = self.client.session.open_channel(self)
         self._unconfirmed_delivery_ids: dict[int, int | None] = {}
-        """The delivery id of each batch that is not stored yet, if it needs an outcome."""
+        """The AMQP delivery id of each transfer that is not stored yet, by its publish number in the channel.
+
+        The id is None if the client sent the transfer as settled, and so expects no outcome.
+        """
 
     async def _open_source_or_target(self, attach: Composite) -> dict[str, Any]:
         if "com.microsoft:transfer-destination-address" in (attach.properties or {}):
@@ -124,8 +127,8 @@ class BusSenderLink(BusIncomingLink, NullChannelListener):
             None if transfer.settled else transfer.delivery_id
         )
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        for delivery_id in map(self._unconfirmed_delivery_ids.pop, numbers):
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
+        for delivery_id in map(self._unconfirmed_delivery_ids.pop, publish_numbers):
             if refusal:
                 self.reject(delivery_id, refusal)
             elif delivery_id is not None:

@@ -34,7 +34,7 @@ from streamlog.protocols.amqp1.session import AmqpSession
 from streamlog.protocols.amqp1.transactions import Amqp1OpenTransactions
 from streamlog.protocols.amqp1.window import Amqp1ConnectionContext, SessionWindow
 from streamlog.protocols.servicebus.errors import (
-    NO_DEFERRAL,
+    DEFERRAL_UNSUPPORTED_MESSAGE,
     NO_TRANSACTIONS,
     argument_error,
     lock_lost_error,
@@ -136,20 +136,20 @@ class ServiceBusSession(AmqpSession):
                 window, handle, address, self._links, self._service_bus_connection.respond
             )
         if attach.is_receiver:
-            kind = (
+            link_class = (
                 SessionReceiver
                 if SESSION_FILTER in (attach.source.filter or ())
                 else BusReceiverLink
             )
-            return kind(window, handle, self._unsettled_deliveries, address)
+            return link_class(window, handle, self._unsettled_deliveries, address)
         return BusSenderLink(window, handle, address)
 
     def _authorized_address_of(self, attach: Composite) -> str:
         terminus_name = "source" if attach.is_receiver else "target"
-        kind = getattr(terminus := getattr(attach, terminus_name), "kind", None)
-        if kind == "coordinator":
+        terminus_type = getattr(terminus := getattr(attach, terminus_name), "kind", None)
+        if terminus_type == "coordinator":
             raise unsupported_error(NO_TRANSACTIONS)
-        address = entity_name(terminus.address or "") if kind == terminus_name else ""
+        address = entity_name(terminus.address or "") if terminus_type == terminus_name else ""
         if not 0 < len(address.removesuffix(MANAGEMENT_SUFFIX).encode()) <= TEXT_BYTES_MAX:
             raise argument_error(
                 f"the {terminus_name} {address!a:.60} must have 1 to {TEXT_BYTES_MAX} bytes"
@@ -205,26 +205,26 @@ class ServiceBusSession(AmqpSession):
             return
         first_delivery_id = frame.first
         last_delivery_id = frame.first if frame.last is None else frame.last
-        answers = [
+        settlement_replies = [
             self._apply_settlement(delivery, frame)
             for delivery in self._pop_unsettled(first_delivery_id, last_delivery_id)
         ]
         if not frame.settled:
-            if len(answers) <= (last_delivery_id - first_delivery_id) & SERIAL_MASK:
-                answers.append(
+            if len(settlement_replies) <= (last_delivery_id - first_delivery_id) & SERIAL_MASK:
+                settlement_replies.append(
                     _SettlementAnswer(first_delivery_id, last_delivery_id, lock_lost_error())
                 )
-            self._pending_settlement_replies += answers
+            self._pending_settlement_replies += settlement_replies
             self.unanswered_dispositions.append(frame)
 
     def _apply_settlement(self, delivery: UnsettledDelivery, frame: Composite) -> _SettlementAnswer:
         link = delivery.link
-        ids = (delivery.delivery_id, delivery.delivery_id)
+        first_and_last_id = (delivery.delivery_id, delivery.delivery_id)
         assert isinstance(link, BusReceiverLink)
         try:
-            outcome, changes = _parse_outcome_and_new_properties(frame.state)
-            result = self._client.session.locks.settle(
-                link.lock_tokens[delivery.number], outcome, changes
+            outcome, changed_headers = _parse_outcome_and_new_properties(frame.state)
+            is_committed_future = self._client.session.locks.settle(
+                link.lock_tokens[delivery.number], outcome, changed_headers
             )
         except REFUSAL_ERRORS as error:
             link.track_unsettled(delivery)
@@ -235,19 +235,25 @@ class ServiceBusSession(AmqpSession):
                 refusal.code = Amqp1Condition.NOT_ALLOWED
             if frame.settled:  # The client expects no answer, so only ending the link can tell it.
                 link.on_failed(refusal)
-            return _SettlementAnswer(*ids, refusal)
+            return _SettlementAnswer(*first_and_last_id, refusal)
         return _SettlementAnswer(
-            *ids,
+            *first_and_last_id,
             link.new_lock_lost_error(),
-            result,
+            is_committed_future,
             frame.state and build_composite(frame.state.kind),
         )
 
     async def answer_dispositions(self) -> None:
-        answers = self._pending_settlement_replies
+        settlement_replies = self._pending_settlement_replies
         self._pending_settlement_replies = []
         self.unanswered_dispositions = []
-        for first_delivery_id, last_delivery_id, refusal, is_committed, confirmation in answers:
+        for (
+            first_delivery_id,
+            last_delivery_id,
+            refusal,
+            is_committed,
+            confirmation,
+        ) in settlement_replies:
             state = confirmation
             if is_committed is None or not await asyncio.shield(is_committed):
                 self._client.count_refusal(refusal.code.name)
@@ -278,7 +284,7 @@ def _parse_outcome_and_new_properties(
     if hasattr(state, "txn_id"):
         raise unsupported_error(NO_TRANSACTIONS)
     if (outcome := outcome_of_delivery_state(state) or "unseen") == "undeliverable":
-        raise unsupported_error(NO_DEFERRAL)
+        raise unsupported_error(DEFERRAL_UNSUPPORTED_MESSAGE)
     if state and state.kind == "modified":  # Most SDKs abandon without setting delivery-failed.
         return "requeued", property_changes("requeued", state.annotations)
     error = getattr(state, "error", None)

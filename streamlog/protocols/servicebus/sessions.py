@@ -34,20 +34,20 @@ from streamlog.protocols.servicebus.requests import ManagementRequest, Operation
 
 SESSION_FILTER: Final = Symbol("com.microsoft:session-filter")
 SESSION_WAIT_MS_DEFAULT: Final = 60_000
-"""How long an attach waits for a session, unless its client names a time."""
+"""How long a receiver waits for a message session to lock, unless its attach frame gives a timeout."""
 SESSION_WAIT_MS_MIN: Final = 500
 """The shortest wait for a session. Less might not suffice to commit an available session's lock."""
-LATE_DETACH_S: Final = 2.0
-"""How long after the end of its lock a receiver with nothing to settle is detached.
+DETACH_DELAY_AFTER_LOCK_LOSS_S: Final = 2.0
+"""The delay between losing a message session's lock and detaching its receive-and-delete link.
 
-A receiver that waits for messages for just as long as its lock lasts can then close without an error,
-as in Azure.
+A receiver that waits for messages for exactly as long as its lock lasts can then close without an
+error, as in Azure.
 """
 _LOCKED_UNTIL: Final = Symbol("com.microsoft:locked-until-utc")
 _EPOCH_TICKS: Final = 621_355_968_000_000_000
 """The start of 1970 in the ticks of .NET, which count 100 nanoseconds from the year 1."""
 _ANY_TIME_MS: Final = 253_402_300_799_999
-"""With this time or a later one, a client lists sessions regardless of their last update."""
+"""The `last-updated-time` at or above which a request to list message sessions applies no time filter."""
 _CONDITION_BY_REASON: Final = {
     Reason.RESOURCE_RESERVED: Amqp1Condition.SESSION_CANNOT_BE_LOCKED,
     Reason.SESSION_TAKEN_OVER: Amqp1Condition.SESSION_LOCK_LOST,
@@ -72,14 +72,14 @@ class SessionReceiver(BusReceiverLink):
             raise argument_error(
                 f"com.microsoft:timeout is {wait_ms!a:.60}, but must be milliseconds"
             )
-        tag = attach.name[:200]
+        consumer_tag = attach.name[:200]
         wait_s = max(wait_ms, SESSION_WAIT_MS_MIN) / 1_000
         try:
             with _translate_session_errors():
                 self.held_session = locked_session = await LockedSession.accept(
                     self.channel,
                     queue.name,
-                    tag,
+                    consumer_tag,
                     requested_session_id,
                     wait_s,
                     self._on_lock_lost,
@@ -109,7 +109,9 @@ class SessionReceiver(BusReceiverLink):
         session_lock_error = Amqp1Error(Amqp1Condition.SESSION_LOCK_LOST, error.message)
         if self.is_presettled:
             self._requeue_unsent(0)
-            asyncio.get_running_loop().call_later(LATE_DETACH_S, self.on_failed, session_lock_error)
+            asyncio.get_running_loop().call_later(
+                DETACH_DELAY_AFTER_LOCK_LOSS_S, self.on_failed, session_lock_error
+            )
         else:
             self.on_failed(session_lock_error)
 
@@ -119,9 +121,9 @@ class SessionReceiver(BusReceiverLink):
         ):  # Otherwise the waiting attach fails by itself, and must be answered first.
             super().on_cancelled(consumer)
 
-    def _lock_message(self, number: int) -> MessageLock:
+    def _lock_message(self, delivery_number: int) -> MessageLock:
         assert self.held_session is not None
-        lock = self.client.session.locks.lock(self.channel, number, is_timed=False)
+        lock = self.client.session.locks.lock(self.channel, delivery_number, is_timed=False)
         return lock._replace(until_ms=self.held_session.locked_until_ms)
 
     def release(self, outcome: SettleOutcome) -> None:

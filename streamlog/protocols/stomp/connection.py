@@ -22,7 +22,7 @@ from streamlog.model.messaging.names import DEFAULT_VHOST, check_name
 from streamlog.model.settings.listener_protocols import PROTOCOLS
 from streamlog.protocols.connections import ConnectionTracker
 from streamlog.protocols.messaging.connection import (
-    HOLD_STEP_BYTES,
+    MEMORY_RESERVATION_STEP_BYTES,
     SWEEP_INTERVAL_MS,
     BaseMessagingConnection,
 )
@@ -44,7 +44,10 @@ SERVICE: Final = "STOMP"
 RECEIPTS_MAX: Final = 1_000
 HEART_BEAT_MS_MIN: Final = 2 * SWEEP_INTERVAL_MS
 WORK_PER_TURN: Final = 64 << 10
-"""A connection yields after this many bytes, and each frame counts as WORK_PER_FRAME more."""
+"""How many bytes of input a connection handles before it yields to the event loop.
+
+Each frame counts as WORK_PER_FRAME bytes, in addition to its size.
+"""
 WORK_PER_FRAME: Final = 512
 
 _LOG = logging.getLogger(__name__)
@@ -90,7 +93,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
         self._pending_receipts: list[tuple[str, range]] = []
         """The receipts to be sent, each with the numbers of the messages that its frame published."""
         self._first_publish_error: tuple[int, StreamlogError] | None = None
-        """The number and the error of the earliest message that a destination has refused."""
+        """The publish number and the error of the earliest sent message that a destination has refused."""
 
     async def _serve(self) -> None:
         session = await self._handle_connect(await self._read_frame())
@@ -117,7 +120,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
             if frame is not None:
                 return frame
             if (
-                held_bytes := size_bytes - size_bytes % HOLD_STEP_BYTES
+                held_bytes := size_bytes - size_bytes % MEMORY_RESERVATION_STEP_BYTES
             ):  # Small frames are never refused for memory.
                 self._connection_memory.reserve(held_bytes)
             try:
@@ -180,10 +183,10 @@ class StompConnection(BaseMessagingConnection[StompError]):
         publisher = self._channel.publisher
         receipt = frame.text_header("receipt", default="")
         first_message_number = publisher.published_count + 1
-        is_batched = frame.command in ("SEND", "ACK", "NACK")
+        can_defer_receipt = frame.command in ("SEND", "ACK", "NACK")
         if (
             self._first_publish_error
-            or not is_batched
+            or not can_defer_receipt
             or (self._pending_receipts and not session.flow.may_publish)
         ):
             await publisher.wait_until_stored()
@@ -212,7 +215,7 @@ class StompConnection(BaseMessagingConnection[StompError]):
             self._pending_receipts.append(
                 (receipt, range(first_message_number, publisher.published_count + 1))
             )
-        if not is_batched or len(self._pending_receipts) >= RECEIPTS_MAX:
+        if not can_defer_receipt or len(self._pending_receipts) >= RECEIPTS_MAX:
             await self._send_receipts()
         if frame.command == "DISCONNECT":
             raise HangUp
@@ -275,14 +278,14 @@ class StompConnection(BaseMessagingConnection[StompError]):
             headers["receipt-id"] = refusal.receipt
         self._send_frame("ERROR", headers | {"version": ",".join(VERSIONS)}, body)
 
-    def _check_heartbeats(self, client_ms: float, node_ms: float) -> None:
-        if 0 < 2 * self._client_heartbeat_ms <= client_ms:
+    def _check_heartbeats(self, client_silence_ms: float, node_silence_ms: float) -> None:
+        if 0 < 2 * self._client_heartbeat_ms <= client_silence_ms:
             self.close(
                 invalid_frame_error(
                     f"the client missed two heart-beats of {self._client_heartbeat_ms} ms"
                 )
             )
-        elif 0 < self._node_heartbeat_ms <= node_ms + SWEEP_INTERVAL_MS:
+        elif 0 < self._node_heartbeat_ms <= node_silence_ms + SWEEP_INTERVAL_MS:
             self._output.write_separately([b"\n"])
 
     def log_closed(self, reason: str) -> None:
@@ -293,11 +296,11 @@ class StompConnection(BaseMessagingConnection[StompError]):
 
     # The core calls these methods.
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, message_numbers: range, refusal: StreamlogError | None) -> None:
         if refusal and not (
-            self._first_publish_error and self._first_publish_error[0] < numbers.start
+            self._first_publish_error and self._first_publish_error[0] < message_numbers.start
         ):
-            self._first_publish_error = numbers.start, refusal
+            self._first_publish_error = message_numbers.start, refusal
             if not self._pending_receipts:
                 self.close(refusal)
 

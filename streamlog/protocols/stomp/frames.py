@@ -14,16 +14,17 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX
 
 VERSIONS: Final = ("1.0", "1.1", "1.2")
-HEAD_BYTES_MAX: Final = 64 << 10
+COMMAND_AND_HEADERS_BYTES_MAX: Final = 64 << 10
 HEADERS_MAX: Final = 1_000
 ID_LENGTH_MAX: Final = 1_024
 
 _HEART_BEATS: Final = re.compile(rb"[\r\n]+")
 _END_OF_HEADERS: Final = re.compile(rb"\n\r?\n|\0")
 _ESCAPE: Final = re.compile(r"\\.?")
-_UNESCAPED: Final = {r"\n": "\n", r"\r": "\r", r"\c": ":", r"\\": "\\"}
+_CHARACTER_BY_ESCAPE: Final = {r"\n": "\n", r"\r": "\r", r"\c": ":", r"\\": "\\"}
 _ESCAPES: Final = {
-    version: {0: "?"} | {ord(raw): code for code, raw in _UNESCAPED.items() if raw in escaped}
+    version: {0: "?"}
+    | {ord(raw): code for code, raw in _CHARACTER_BY_ESCAPE.items() if raw in escaped}
     for version, escaped in zip(VERSIONS, ("\n", "\n:\\", "\n:\\\r"), strict=True)
 }
 """The table that escapes header text, for each STOMP version.
@@ -101,45 +102,53 @@ class StompDecoder:
         frame = self.partial_frame = self.partial_frame or self._take_command_and_headers(buffer)
         if frame is None:
             return None
-        limit = BODY_BYTES_MAX if frame.command == "SEND" and self.version else ID_LENGTH_MAX
+        body_bytes_max = (
+            BODY_BYTES_MAX if frame.command == "SEND" and self.version else ID_LENGTH_MAX
+        )
         if "content-length" in frame.headers:
-            size = frame.int_header("content-length", end=limit + 1)
-        elif (size := buffer.find(0, self._searched_bytes, limit + 1)) < 0:
-            size = self._searched_bytes = len(buffer)
-        if size > limit:
-            raise invalid_frame_error(f"the body has more than {limit:,} bytes")
-        if size >= len(buffer):
+            body_bytes = frame.int_header("content-length", end=body_bytes_max + 1)
+        elif (body_bytes := buffer.find(0, self._searched_bytes, body_bytes_max + 1)) < 0:
+            body_bytes = self._searched_bytes = len(buffer)
+        if body_bytes > body_bytes_max:
+            raise invalid_frame_error(f"the body has more than {body_bytes_max:,} bytes")
+        if body_bytes >= len(buffer):
             return None
-        if buffer[size]:
+        if buffer[body_bytes]:
             raise invalid_frame_error(
-                f"the body does not end after its content-length of {size:,} bytes"
+                f"the body does not end after its content-length of {body_bytes:,} bytes"
             )
-        frame.body = bytes(buffer[:size])
+        frame.body = bytes(buffer[:body_bytes])
         self.partial_frame = None
         self._searched_bytes = 0
-        del buffer[: size + 1]
+        del buffer[: body_bytes + 1]
         return frame
 
     def _take_command_and_headers(self, buffer: bytearray) -> StompFrame | None:
-        if beats := _HEART_BEATS.match(buffer):
-            del buffer[: beats.end()]
+        if heartbeats_match := _HEART_BEATS.match(buffer):
+            del buffer[: heartbeats_match.end()]
         if buffer and not buffer[:1].isupper():
             raise invalid_frame_error(
                 f"expected a STOMP command, but got the byte {buffer[0]:#04x}"
             )
         if (
-            end := _END_OF_HEADERS.search(buffer, max(0, self._searched_bytes - 2), HEAD_BYTES_MAX)
+            headers_end_match := _END_OF_HEADERS.search(
+                buffer, max(0, self._searched_bytes - 2), COMMAND_AND_HEADERS_BYTES_MAX
+            )
         ) is None:
-            if len(buffer) >= HEAD_BYTES_MAX:
-                raise invalid_frame_error(f"the headers have more than {HEAD_BYTES_MAX:,} bytes")
+            if len(buffer) >= COMMAND_AND_HEADERS_BYTES_MAX:
+                raise invalid_frame_error(
+                    f"the headers have more than {COMMAND_AND_HEADERS_BYTES_MAX:,} bytes"
+                )
             self._searched_bytes = len(buffer)
             return None
-        if end[0] == b"\0":
+        if headers_end_match[0] == b"\0":
             raise invalid_frame_error(
                 "a frame has a null byte before the blank line that ends its headers"
             )
         try:
-            command, *lines = buffer[: end.end()].decode().replace("\r\n", "\n").split("\n")[:-2]
+            command, *lines = (
+                buffer[: headers_end_match.end()].decode().replace("\r\n", "\n").split("\n")[:-2]
+            )
         except UnicodeDecodeError:
             raise invalid_frame_error("the headers are not valid UTF-8") from None
         if not (self.version or command in ("CONNECT", "STOMP")):
@@ -150,7 +159,7 @@ class StompDecoder:
             raise invalid_frame_error(
                 f"a frame has {len(lines):,} headers, and the limit is {HEADERS_MAX:,}"
             )
-        del buffer[: end.end()]
+        del buffer[: headers_end_match.end()]
         frame = StompFrame(command, {})
         self._searched_bytes = 0
         for line in lines:
@@ -169,11 +178,11 @@ class StompDecoder:
 
 
 def _unescape(match: re.Match[str]) -> str:
-    if match[0] not in _UNESCAPED:
+    if match[0] not in _CHARACTER_BY_ESCAPE:
         raise invalid_frame_error(
             f"a header has the unknown escape {match[0]!a}; double each backslash"
         )
-    return _UNESCAPED[match[0]]
+    return _CHARACTER_BY_ESCAPE[match[0]]
 
 
 def encode(version: str, command: str, headers: dict[str, str], body: bytes = b"") -> bytes:

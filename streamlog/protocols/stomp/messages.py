@@ -1,4 +1,4 @@
-"""Converts between STOMP's headers and the core's envelope.
+"""Converts a STOMP frame's headers to and from the protocol-neutral `Envelope` of a message.
 
 docs/reference/message-properties.md has the mapping.
 """
@@ -16,7 +16,10 @@ from streamlog.protocols.messaging.replies import parse_reply_address, to_reply_
 from streamlog.protocols.stomp.frames import StompFrame, invalid_frame_error
 
 TEXT_BODY_MARKER: Final = b"text:"
-"""The `protocol_details` of a message without content-length, which ActiveMQ treats as text."""
+"""The marker in `Envelope.protocol_details` for a STOMP message that was sent without content-length.
+
+ActiveMQ treats such a message as text.
+"""
 _TEXT_PROPERTY_BY_HEADER: Final = {
     "content-type": "content_type",
     "content-encoding": "content_encoding",
@@ -76,9 +79,13 @@ def to_envelope(frame: StompFrame, address: Address, now_ms: int) -> Envelope:
         properties["created_at_ms"] = properties["timestamp"]
     if reply_to := frame_headers.get("reply-to"):
         properties["reply_to"] = to_reply_address(reply_to)
-    original = b"" if "content-length" in frame_headers else TEXT_BODY_MARKER
+    protocol_details = b"" if "content-length" in frame_headers else TEXT_BODY_MARKER
     return Envelope(
-        address.exchange, address.key, properties, headers or None, protocol_details=original
+        address.exchange,
+        address.key,
+        properties,
+        headers or None,
+        protocol_details=protocol_details,
     )
 
 

@@ -70,32 +70,38 @@ class StompPublisher:
         outcome: SettleOutcome = "acknowledged"
         if frame.command == "NACK":
             outcome = "returned" if frame.bool_header("requeue", default=True) else "rejected"
-        numbers = self._subscriptions.delivery_numbers_of(frame)
+        delivery_numbers = self._subscriptions.delivery_numbers_of(frame)
         if "transaction" in frame.headers:
-            self._find_transaction(frame).add_outcome(numbers, outcome)
-        elif numbers:
-            self._channel.settle(self._subscriptions.pop_unacknowledged(*numbers), outcome)
+            self._find_transaction(frame).add_outcome(delivery_numbers, outcome)
+        elif delivery_numbers:
+            self._channel.settle(self._subscriptions.pop_unacknowledged(*delivery_numbers), outcome)
 
     def handle_begin(self, frame: StompFrame) -> None:
         """Open the transaction that a BEGIN frame names."""
-        if (name := frame.text_header("transaction")) in self.transactions:
-            raise invalid_frame_error(f"the transaction {name!a} has already begun")
+        if (transaction_id := frame.text_header("transaction")) in self.transactions:
+            raise invalid_frame_error(f"the transaction {transaction_id!a} has already begun")
         if len(self.transactions) >= TRANSACTIONS_MAX:
             raise invalid_frame_error(
                 f"a connection may have only {TRANSACTIONS_MAX} open transactions"
             )
-        self.transactions[name] = BufferedTransaction(self._channel, self._connection_memory)
+        self.transactions[transaction_id] = BufferedTransaction(
+            self._channel, self._connection_memory
+        )
 
     async def handle_commit_or_abort(self, frame: StompFrame) -> None:
         """Commit or roll back the transaction that a COMMIT or ABORT frame names."""
         transaction = self._find_transaction(frame)
         if frame.command == "COMMIT":
-            for number, outcome in list(transaction.outcomes.items()):
-                transaction.add_outcome(self._subscriptions.pop_unacknowledged(number), outcome)
+            for delivery_number, outcome in list(transaction.outcomes.items()):
+                transaction.add_outcome(
+                    self._subscriptions.pop_unacknowledged(delivery_number), outcome
+                )
             await transaction.commit()
         self.transactions.pop(frame.text_header("transaction")).discard()
 
     def _find_transaction(self, frame: StompFrame) -> BufferedTransaction:
-        if (name := frame.text_header("transaction")) not in self.transactions:
-            raise invalid_frame_error(f"the transaction {name!a} is not open; send BEGIN first")
-        return self.transactions[name]
+        if (transaction_id := frame.text_header("transaction")) not in self.transactions:
+            raise invalid_frame_error(
+                f"the transaction {transaction_id!a} is not open; send BEGIN first"
+            )
+        return self.transactions[transaction_id]

@@ -1,6 +1,7 @@
-"""Keeps a connection's subscriptions and temporary queues, and finds the messages that an ACK means.
+"""Tracks a STOMP connection's subscriptions, temporary queues and unacknowledged deliveries.
 
-A `message-id` names one delivery. It consists of the session's id and the delivery's number.
+A `message-id` header names one delivery. It consists of the messaging session's id and the
+delivery's number, and an ACK or NACK uses it to say which delivery it settles.
 """
 
 from __future__ import annotations
@@ -53,7 +54,8 @@ class StompSubscriptions:
         self.endpoints = ImplicitDestinations(channel.session)
         self._message_id_prefix = f"{channel.session.id:x}-"
         self.no_local_sender_id = client_id
-        """The `client_id` of this connection's messages, by which no-local recognizes them."""
+        """The sender id put on this connection's messages, so that its no-local subscriptions can skip them.
+        """
         self._subscriber_by_id: dict[str, _Subscriber] = {}
         self._subscriber_by_unacked_delivery: dict[int, _Subscriber] = {}
         self._temporary_queues: dict[str, str] = {}
@@ -63,16 +65,16 @@ class StompSubscriptions:
 
         A temporary, exclusive or auto-delete queue is created here if necessary.
         """
-        if (text := frame.text_header("destination")).startswith(TEMPORARY_PREFIXES):
-            if text not in self._temporary_queues:
+        if (destination := frame.text_header("destination")).startswith(TEMPORARY_PREFIXES):
+            if destination not in self._temporary_queues:
                 if len(self._temporary_queues) >= TEMPORARY_QUEUES_MAX:
                     raise invalid_frame_error(
                         f"a connection may have only {TEMPORARY_QUEUES_MAX:,} temporary queues"
                     )
-                self._temporary_queues[text] = await self.endpoints.create_temporary_queue()
-            return Address("", self._temporary_queues[text])
-        kind = frame.text_header("destination-type", "subscription-type", default="")
-        address = parse_address(text, is_topic=kind == "MULTICAST")
+                self._temporary_queues[destination] = await self.endpoints.create_temporary_queue()
+            return Address("", self._temporary_queues[destination])
+        destination_type = frame.text_header("destination-type", "subscription-type", default="")
+        address = parse_address(destination, is_topic=destination_type == "MULTICAST")
         if not self.endpoints.is_ready_to_publish(address):
             auto_delete = frame.bool_header("auto-delete")
             exclusive = frame.bool_header("exclusive")
@@ -86,46 +88,55 @@ class StompSubscriptions:
                 )
         return address
 
-    async def ensure_reply_queue(self, text: str) -> str:
+    async def ensure_reply_queue(self, reply_destination: str) -> str:
         """Return the real name of the queue behind a `reply-to` header such as "/temp-queue/x".
 
         On first use, this creates the queue and subscribes the client to it, as RabbitMQ does.
         """
-        if text not in self._temporary_queues:
-            await self.subscribe(StompFrame("SUBSCRIBE", {"destination": text}))
-        return self._temporary_queues[text]
+        if reply_destination not in self._temporary_queues:
+            await self.subscribe(StompFrame("SUBSCRIBE", {"destination": reply_destination}))
+        return self._temporary_queues[reply_destination]
 
     async def subscribe(self, frame: StompFrame) -> None:
         """Handle SUBSCRIBE. If the frame has no `id` header, its destination serves as the id."""
-        text = frame.text_header("destination")
-        tag = frame.text_header("id", "destination")
+        destination = frame.text_header("destination")
+        subscription_id = frame.text_header("id", "destination")
         prefetch = frame.int_header("prefetch-count", "activemq.prefetchSize")
-        if (mode := frame.text_header("ack", default="auto")) not in _ACK_MODES:
+        if (ack_mode := frame.text_header("ack", default="auto")) not in _ACK_MODES:
             raise invalid_frame_error(
-                f"ack is {mode[:40]!a}, but must be one of {', '.join(_ACK_MODES)}"
+                f"ack is {ack_mode[:40]!a}, but must be one of {', '.join(_ACK_MODES)}"
             )
         for name in filter(frame.bool_header, ("browser", "activemq.exclusive")):
             raise invalid_frame_error(f"the header {name} is not supported")
         if (
-            text in self._temporary_queues and text in self._subscriber_by_id
+            destination in self._temporary_queues and destination in self._subscriber_by_id
         ):  # This replaces the automatic one.
-            await self._cancel_subscription(text)
-        if tag in self._subscriber_by_id:
+            await self._cancel_subscription(destination)
+        if subscription_id in self._subscriber_by_id:
             raise invalid_frame_error(
-                f"the connection already has a subscription with the id {tag!a}"
+                f"the connection already has a subscription with the id {subscription_id!a}"
             )
         selector = frame.headers.get("selector", "").strip()
-        interest = self._parse_subscription_options(frame, text)._replace(selector=selector)
+        subscription_options = self._parse_subscription_options(frame, destination)._replace(
+            selector=selector
+        )
         if frame.bool_header("activemq.noLocal", "no-local"):
             self.no_local_sender_id = self._client_id or self._message_id_prefix
-            interest = interest._replace(not_from=self.no_local_sender_id)
+            subscription_options = subscription_options._replace(not_from=self.no_local_sender_id)
         address = await self.resolve_address(frame)
         arguments = queue_arguments_of(frame)
         consumer = await self.endpoints.consume(
-            self._channel, address, tag, interest, auto_ack=mode == "auto", arguments=arguments
+            self._channel,
+            address,
+            subscription_id,
+            subscription_options,
+            auto_ack=ack_mode == "auto",
+            arguments=arguments,
         )
-        cumulative = deque[int]() if mode == "client" else None
-        self._subscriber_by_id[tag] = _Subscriber(consumer, text, address, interest, cumulative)
+        cumulative_unacked = deque[int]() if ack_mode == "client" else None
+        self._subscriber_by_id[subscription_id] = _Subscriber(
+            consumer, destination, address, subscription_options, cumulative_unacked
+        )
         consumer.start(prefetch)
 
     def _parse_subscription_options(
@@ -147,22 +158,26 @@ class StompSubscriptions:
     async def unsubscribe(self, frame: StompFrame) -> None:
         """Handle UNSUBSCRIBE. A durable subscription is also deleted if the frame's headers name it."""
         durable_name = frame.text_header(*_DURABLE_NAME_HEADERS, default="")
-        tag = frame.text_header("id", "destination", default="" if durable_name else None)
+        subscription_id = frame.text_header(
+            "id", "destination", default="" if durable_name else None
+        )
         if "id" not in frame.headers:
-            tag = next(
+            subscription_id = next(
                 (
-                    key
-                    for key, candidate in self._subscriber_by_id.items()
-                    if candidate.destination == tag
+                    candidate_id
+                    for candidate_id, candidate in self._subscriber_by_id.items()
+                    if candidate.destination == subscription_id
                 ),
-                tag,
+                subscription_id,
             )
-        if subscriber := self._subscriber_by_id.get(tag):
-            await self._cancel_subscription(tag)
+        if subscriber := self._subscriber_by_id.get(subscription_id):
+            await self._cancel_subscription(subscription_id)
         if durable_name:
             await self.endpoints.unsubscribe(self._parse_subscription_options(frame, ""))
         elif subscriber is None:
-            raise invalid_frame_error(f"the connection has no subscription with the id {tag!a}")
+            raise invalid_frame_error(
+                f"the connection has no subscription with the id {subscription_id!a}"
+            )
         elif frame.bool_header("durable", "persistent") and subscriber.interest.is_durable:
             await self.endpoints.unsubscribe(subscriber.interest)
         if (
@@ -182,16 +197,21 @@ class StompSubscriptions:
                 "unseen",
             )
 
-    async def _cancel_subscription(self, tag: str) -> None:
-        await self._channel.cancel(self._subscriber_by_id[tag].consumer)
-        del self._subscriber_by_id[tag]
+    async def _cancel_subscription(self, subscription_id: str) -> None:
+        await self._channel.cancel(self._subscriber_by_id[subscription_id].consumer)
+        del self._subscriber_by_id[subscription_id]
 
     def encode_messages(
-        self, tag: str, first_number: int, records: Sequence[Record], *, redelivered: bool
+        self,
+        subscription_id: str,
+        first_delivery_number: int,
+        records: Sequence[Record],
+        *,
+        redelivered: bool,
     ) -> Iterator[bytes]:
         """Yield a MESSAGE for each record, and remember those that need an ACK."""
-        subscriber = self._subscriber_by_id[tag]
-        for number, record in enumerate(records, first_number):
+        subscriber = self._subscriber_by_id[subscription_id]
+        for delivery_number, record in enumerate(records, first_delivery_number):
             envelope = Envelope.from_record(record)
             body = record.value
             source = envelope.exchange, envelope.routing_key
@@ -200,44 +220,50 @@ class StompSubscriptions:
                 subscriber.address.key,
             )
             headers = {
-                "subscription": tag,
+                "subscription": subscription_id,
                 "destination": to_destination(*source)
                 if has_other_source
                 else subscriber.destination,
-                "message-id": f"{self._message_id_prefix}{number}",
+                "message-id": f"{self._message_id_prefix}{delivery_number}",
                 "redelivered": "true" if redelivered else "false",
             }
             if not subscriber.consumer.auto_ack:
                 headers["ack"] = headers["message-id"]
-                self._subscriber_by_unacked_delivery[number] = subscriber
+                self._subscriber_by_unacked_delivery[delivery_number] = subscriber
             if subscriber.cumulative_unacked is not None:
-                subscriber.cumulative_unacked.append(number)
+                subscriber.cumulative_unacked.append(delivery_number)
             yield encode(self._version, "MESSAGE", headers | to_stomp_headers(envelope, body), body)
 
     def delivery_numbers_of(self, frame: StompFrame) -> list[int]:
         """Return a list with the delivery number that an ACK or NACK names, or [] if it is settled."""
-        text = frame.text_header("id", "message-id")
-        if (number := text.removeprefix(self._message_id_prefix)) == text or not number.isdecimal():
+        message_id = frame.text_header("id", "message-id")
+        if (
+            delivery_number_text := message_id.removeprefix(self._message_id_prefix)
+        ) == message_id or not delivery_number_text.isdecimal():
             raise invalid_frame_error(
-                f"the message {text[:60]!a} was not delivered on this connection"
+                f"the message {message_id[:60]!a} was not delivered on this connection"
             )
-        return [int(number)] if int(number) in self._subscriber_by_unacked_delivery else []
+        return (
+            [int(delivery_number_text)]
+            if int(delivery_number_text) in self._subscriber_by_unacked_delivery
+            else []
+        )
 
-    def pop_unacknowledged(self, number: int) -> list[int]:
-        """Stop tracking the deliveries that an ACK or NACK of `number` settles, and return their numbers.
+    def pop_unacknowledged(self, delivery_number: int) -> list[int]:
+        """Stop tracking the deliveries that an ACK or NACK of `delivery_number` settles, and return their numbers.
 
         In the ack mode `client`, those include the subscription's earlier deliveries.
         """
-        if (subscriber := self._subscriber_by_unacked_delivery.get(number)) is None:
+        if (subscriber := self._subscriber_by_unacked_delivery.get(delivery_number)) is None:
             return []
-        numbers = [number] if subscriber.cumulative_unacked is None else []
-        while subscriber.cumulative_unacked and subscriber.cumulative_unacked[0] <= number:
-            numbers.append(subscriber.cumulative_unacked.popleft())
-        for settled_number in numbers:
+        settled_numbers = [delivery_number] if subscriber.cumulative_unacked is None else []
+        while subscriber.cumulative_unacked and subscriber.cumulative_unacked[0] <= delivery_number:
+            settled_numbers.append(subscriber.cumulative_unacked.popleft())
+        for settled_number in settled_numbers:
             del self._subscriber_by_unacked_delivery[settled_number]
         return [
             settled_number
-            for settled_number in numbers
+            for settled_number in settled_numbers
             if settled_number in self._channel.unsettled
         ]
 

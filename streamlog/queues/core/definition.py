@@ -21,13 +21,13 @@ DEFINITION_BYTES_MAX: Final = 64 << 10
 DEAD_LETTER_TOPIC: Final = "dead.letter.topic"
 HOLD_RETENTION: Final = "hold.retention"
 _OWNER_SETTINGS: Final = (DEAD_LETTER_TOPIC, "dead.letter.expired", HOLD_RETENTION)
-"""The settings that decide what a queue does with its owner's permissions."""
-_NAME: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
+"""The queue settings whose effect needs the owner's permissions, such as the dead-letter topic."""
+_VALID_NATIVE_QUEUE_NAME_PATTERN: Final = re.compile("[a-zA-Z0-9._-]{1,200}")
 
 
 def check_queue_name(name: str) -> None:
     """Raise INVALID_REQUEST unless the name is valid."""
-    if not _NAME.fullmatch(name):
+    if not _VALID_NATIVE_QUEUE_NAME_PATTERN.fullmatch(name):
         error_message = (
             f"queue name {name[:255]!a} is not allowed: 1 to 200 characters of [a-zA-Z0-9._-]"
         )
@@ -48,8 +48,8 @@ def bound_topics(definition: QueueDefinition) -> list[str]:
 
 def referenced_topics(definition: QueueDefinition) -> list[str]:
     """Return the topics that the queue reads, and its dead-letter topic."""
-    dead_letters = definition.settings.get(DEAD_LETTER_TOPIC)
-    return bound_topics(definition) + ([dead_letters] if dead_letters else [])
+    dead_letter_topic = definition.settings.get(DEAD_LETTER_TOPIC)
+    return bound_topics(definition) + ([dead_letter_topic] if dead_letter_topic else [])
 
 
 def required_permissions(definition: QueueDefinition) -> list[Permission]:

@@ -1,4 +1,4 @@
-"""Decides what happens to a queue's messages, before those decisions are committed.
+"""Decides in memory how a queue's messages change their phase, before those changes are committed.
 
 | from | to | when |
 |---|---|---|
@@ -11,7 +11,9 @@
 | DEAD | SENDING, closed | The message is stored as a dead letter. |
 | DEAD | READY | The queue no longer has a dead-letter topic. |
 
-Each decision applies to a whole row, so its cost does not depend on the length of a run.
+A closed message has left the queue. A "row" is a `MessageRange`: one message, or a run of
+consecutive messages in the same state. Each decision applies to a whole row, so its cost does not
+depend on the length of a run.
 
 Invariant: a queue that is ordered per key, or that has priority levels, has no runs.
 Invariant: a leased row with no attempts was reserved by the former coordinator. It may or may not
@@ -37,8 +39,8 @@ from streamlog.queues.core.reservation import LeaseReservation
 from streamlog.queues.core.state import (
     DEAD,
     DELAYED,
-    EARLY_LEASE,
     LEASED,
+    PRECOMMIT_LEASE_NUMBER,
     READY,
     SENDING,
     DeliveryState,
@@ -59,7 +61,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 CLOCK_MARGIN_MS: Final = 60_000
 RECEIVE_BYTES_MAX: Final = 1 << 20
 ERROR_BYTES_MAX: Final = 256
-ID_END: Final = 1 << 64
+MESSAGE_ID_UPPER_BOUND: Final = 1 << 64
 
 
 class ClockReading(NamedTuple):
@@ -105,44 +107,52 @@ class QueueDispatcher:
         self.open_messages = OpenMessages(stored, self.config)
         self.throttle = DeliveryThrottle(self.config)
         self.postponed = PostponedKeys(stored.postponed, self.open_messages)
-        self.total_increments: Counter[str] = Counter()
-        """The increments since the last change, keyed by the field names of QueueTotals."""
+        self.uncommitted_counter_deltas: Counter[str] = Counter()
+        """The uncommitted amounts to add to the queue's counters, keyed by the field names of QueueTotals."""
         self._random = random
         self._moved_cursors: dict[PartitionId, tuple[int, ...]] = {}
         self._changed_resolved_offsets: dict[PartitionId, ResolvedOffsets] = {}
         self._is_redefined = False
         reservation = self.head.reservation
-        lasts_until_ms = _restarted_deadline_ms(reservation.duration_ms, reservation.until_ms, now)
-        self.reservation = LeaseReservation(self.head, lasts_until_ms)
-        for id_ in sorted(stored.messages):
-            delivery = self.open_messages.delivery_of(id_)
+        inherited_leases_deadline_ms = _restarted_deadline_ms(
+            reservation.duration_ms, reservation.until_ms, now
+        )
+        self.reservation = LeaseReservation(self.head, inherited_leases_deadline_ms)
+        for message_id in sorted(stored.messages):
+            delivery = self.open_messages.delivery_of(message_id)
             if delivery.phase in (LEASED, DELAYED) and not delivery.holder:
                 self.open_messages.set_timer(
-                    id_, _restarted_deadline_ms(delivery.duration_ms, delivery.until_ms, now)
+                    message_id, _restarted_deadline_ms(delivery.duration_ms, delivery.until_ms, now)
                 )
-            elif delivery is NEVER_DELIVERED and id_ < reservation.ids_end:
-                self.open_messages.split(id_, reservation.ids_end - id_)
-                self._lease_to_unknown_worker(id_, lasts_until_ms, now)
+            elif delivery is NEVER_DELIVERED and message_id < reservation.ids_end:
+                self.open_messages.split(message_id, reservation.ids_end - message_id)
+                self._lease_to_unknown_worker(message_id, inherited_leases_deadline_ms, now)
             elif delivery.phase == READY:
-                self._schedule_expiry(id_, now)
+                self._schedule_expiry(message_id, now)
 
-    def next_change(self, now: ClockReading, consumers: Mapping[int, int]) -> QueueChange:
+    def next_change(
+        self, now: ClockReading, lease_ms_by_consumer: Mapping[int, int]
+    ) -> QueueChange:
         """Return the record that commits all changes to the queue since the last call, as a new revision.
 
-        `consumers` maps each Consume stream that may get messages before their commit to the lease
+        `lease_ms_by_consumer` maps each Consume stream that may get messages before their commit to the lease
         length that is stored for it.
         """
-        consumers = consumers if self.may_use_runs else {}
+        lease_ms_by_consumer = lease_ms_by_consumer if self.may_use_runs else {}
         self.reservation.propose(
-            self.head, self.cursors, self.open_messages.deliverable_row_lengths(), consumers, *now
+            self.head,
+            self.cursors,
+            self.open_messages.deliverable_range_lengths(),
+            lease_ms_by_consumer,
+            *now,
         )
         self.head.revision += 1
         self.head.totals.CopyFrom(self.totals())
-        opened_rows, deliveries, closed_ids = self.open_messages.take_changes()
+        opened_ranges, deliveries, closed_ids = self.open_messages.take_changes()
         while self.postponed.changed_partitions:  # A partition's ranges are stored with its cursor.
             partition, _ = self.postponed.changed_partitions.popitem()
             self._moved_cursors[partition] = self.cursors.get(partition, ())
-        change = build_change(self.head, self._moved_cursors, opened_rows, deliveries)
+        change = build_change(self.head, self._moved_cursors, opened_ranges, deliveries)
         if self.postponed:
             add_postponed_ranges(
                 change,
@@ -157,7 +167,7 @@ class QueueDispatcher:
         if self._is_redefined:
             add_definition(change, self.definition, self.owner)
         self._moved_cursors = {}
-        self.total_increments = Counter()
+        self.uncommitted_counter_deltas = Counter()
         self._is_redefined = False
         # A protobuf message keeps the memory of all that it ever held.
         self.head = deepcopy(self.head)
@@ -166,8 +176,8 @@ class QueueDispatcher:
     def totals(self) -> pb.QueueTotals:
         """Return the queue's counters, such as of deliveries, including their uncommitted increments."""
         totals = deepcopy(self.head.totals)
-        for name, count in self.total_increments.items():
-            setattr(totals, name, getattr(totals, name) + count)
+        for counter_name, increment in self.uncommitted_counter_deltas.items():
+            setattr(totals, counter_name, getattr(totals, counter_name) + increment)
         return totals
 
     @property
@@ -211,24 +221,31 @@ class QueueDispatcher:
     def advance_cursor(
         self, partition: PartitionId, offsets: tuple[int, ...], processed_count: int
     ) -> int:
-        """Advance the read position in a partition, and return how many offsets will never be read.
+        """Advance the queue's read position in a partition, and return how many offsets will never be read.
 
-        The position has an offset for each priority. `processed_count` is the number of offsets that the caller
-        has processed. Any other offsets that the highest priority has passed are left for the lower
-        priorities, and count as never read once they no longer fit between the lowest and the highest
-        of the offsets.
+        The position, `offsets`, has one offset for each priority, because each priority level reads the
+        partition separately. `processed_count` is how many of the offsets that it moves past the caller
+        has processed. Any other offsets that the furthest reader has passed are remembered as left for the
+        other levels. They count as never read once there are more of them than fit between the lowest and
+        the highest of `offsets`.
         """
         old_offsets = self.cursors[partition]
-        key = partition_map_key(partition)
+        partition_key = partition_map_key(partition)
         passed_over_count = (
             self._passed_over_count(partition) + max(offsets) - max(old_offsets) - processed_count
         )
         offset_spread = max(offsets) - min(offsets)
-        is_exact = min(old_offsets) == max(old_offsets) or key in self.head.passed_over
+        is_passed_over_count_known = (
+            min(old_offsets) == max(old_offsets) or partition_key in self.head.passed_over
+        )
         self.set_cursor(partition, offsets)
-        if is_exact and offset_spread:
-            self.head.passed_over[key] = max(0, min(passed_over_count, offset_spread))
-        return max(0, passed_over_count - offset_spread) if is_exact or not processed_count else 0
+        if is_passed_over_count_known and offset_spread:
+            self.head.passed_over[partition_key] = max(0, min(passed_over_count, offset_spread))
+        return (
+            max(0, passed_over_count - offset_spread)
+            if is_passed_over_count_known or not processed_count
+            else 0
+        )
 
     def skip_to(self, partition: PartitionId, offset: int) -> int:
         """Advance a partition's read position to `offset`, and return the count of skipped offsets."""
@@ -242,11 +259,11 @@ class QueueDispatcher:
             partition, tuple(max(cursor_offset, offset) for cursor_offset in cursor), 0
         )
 
-    def unread_count(self, partition: PartitionId, end: int) -> int:
+    def unread_count(self, partition: PartitionId, log_end_offset: int) -> int:
         """Return how many offsets below the end of the log the queue has not processed."""
-        unread_count = max(0, end - max(self.cursors[partition])) + self._passed_over_count(
-            partition
-        )
+        unread_count = max(
+            0, log_end_offset - max(self.cursors[partition])
+        ) + self._passed_over_count(partition)
         if self.postponed:
             unread_count += sum(
                 postponed_range.messages for postponed_range in self.postponed.ranges_of(partition)
@@ -256,8 +273,8 @@ class QueueDispatcher:
     def _passed_over_count(self, partition: PartitionId) -> int:
         """Return how many offsets the top priority's reader has passed and left to lower priorities."""
         cursor = self.cursors[partition]
-        if between := max(cursor) - min(cursor):
-            return self.head.passed_over.get(partition_map_key(partition), between)
+        if offset_spread := max(cursor) - min(cursor):
+            return self.head.passed_over.get(partition_map_key(partition), offset_spread)
         return 0
 
     def truncate_partition(self, partition: PartitionId, end: int) -> int:
@@ -272,13 +289,13 @@ class QueueDispatcher:
         self.reservation.forget_partition(partition)
         self._split_ranges_at(partition, end)
         lost_ids = [
-            id_
-            for id_, row in self.open_messages.messages.items()
-            if row.partition_id == partition and row.offset >= end
+            range_id
+            for range_id, message_range in self.open_messages.messages.items()
+            if message_range.partition_id == partition and message_range.offset >= end
         ]
-        return sum(map(self.open_messages.close_row, lost_ids)) + self.postponed.keep_only_offsets(
-            partition, end=end
-        )
+        return sum(
+            map(self.open_messages.remove_finished_range, lost_ids)
+        ) + self.postponed.keep_only_offsets(partition, end=end)
 
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
         """Drop the unfinished messages of these partitions, and read on from these offsets instead.
@@ -286,47 +303,61 @@ class QueueDispatcher:
         Messages that wait to be dead-lettered are kept, so that each failure still leaves its dead
         letter. So are those that a Redis consumer or a transaction holds.
         """
-        for id_, row in list(self.open_messages.messages.items()):
-            delivery = self.open_messages.delivery_of(id_)
-            if row.partition_id in offsets and delivery.phase < DEAD and not delivery.holder:
-                skipped_count = max(0, offsets[row.partition_id] - row.offset)
-                self.total_increments["purged"] += min(row.length, skipped_count)
-                self.open_messages.close_row(id_)
+        for range_id, message_range in list(self.open_messages.messages.items()):
+            delivery = self.open_messages.delivery_of(range_id)
+            if (
+                message_range.partition_id in offsets
+                and delivery.phase < DEAD
+                and not delivery.holder
+            ):
+                skipped_count = max(0, offsets[message_range.partition_id] - message_range.offset)
+                self.uncommitted_counter_deltas["purged"] += min(
+                    message_range.length, skipped_count
+                )
+                self.open_messages.remove_finished_range(range_id)
         for partition, offset in offsets.items():
             if partition in self.cursors:
-                self.total_increments["purged"] += self.skip_to(partition, offset)
+                self.uncommitted_counter_deltas["purged"] += self.skip_to(partition, offset)
             self.postponed.keep_only_offsets(partition, end=0)
             self.set_cursor(partition, (offset,) * PRIORITY_LEVELS_MAX)
             self.reservation.forget_partition(
                 partition
             )  # Old receipts must not fit the new messages.
 
-    def admit_or_postpone(self, rows: Iterable[MessageRange], now: ClockReading) -> None:
+    def admit_or_postpone(self, message_ranges: Iterable[MessageRange], now: ClockReading) -> None:
         """Add newly read messages to the queue, except those whose key has too many unfinished ones.
 
         The queue stores only the offsets of such messages, and reads them again later.
         """
-        may_begin = not self.reservation.offsets  # A worker may hold a reserved message.
-        for row in rows:
-            if row.run or not self.postponed.postpone_if_crowded(row, may_begin=may_begin):
-                self.admit(row, now)
+        may_postpone_new_key = not self.reservation.offsets  # A worker may hold a reserved message.
+        for message_range in message_ranges:
+            if message_range.run or not self.postponed.postpone_if_crowded(
+                message_range, may_begin=may_postpone_new_key
+            ):
+                self.admit(message_range, now)
 
     def admit(self, message: MessageRange, now: ClockReading) -> None:
         """Give newly read messages their ids, and add them to the queue's unfinished messages.
 
         They become ready, unless the former coordinator may have leased them.
         """
-        id_, length = self.reservation.reserved_id_for(message, now.monotonic_ms)
-        until_ms = None if id_ is None else self.reservation.inherited_until_ms
-        if id_ is None:
-            self.head.next_message_id = (id_ := self.head.next_message_id) + length
-        self.open_messages.open_row(id_, message.subrange(0, length))
-        if until_ms is None:
-            self._schedule_expiry(id_, now)
+        first_message_id, admitted_count = self.reservation.reserved_id_for(
+            message, now.monotonic_ms
+        )
+        inherited_lease_until_ms = (
+            None if first_message_id is None else self.reservation.inherited_until_ms
+        )
+        if first_message_id is None:
+            self.head.next_message_id = (
+                first_message_id := self.head.next_message_id
+            ) + admitted_count
+        self.open_messages.add_ready_range(first_message_id, message.subrange(0, admitted_count))
+        if inherited_lease_until_ms is None:
+            self._schedule_expiry(first_message_id, now)
         else:
-            self._lease_to_unknown_worker(id_, until_ms, now)
-        if length < message.length:
-            self.admit(message.subrange(length, message.length - length), now)
+            self._lease_to_unknown_worker(first_message_id, inherited_lease_until_ms, now)
+        if admitted_count < message.length:
+            self.admit(message.subrange(admitted_count, message.length - admitted_count), now)
 
     def set_resolved_dead_letters(
         self, partition: PartitionId, resolved_offsets: ResolvedOffsets
@@ -336,7 +367,7 @@ class QueueDispatcher:
         if not resolved_offsets.bounds:
             del self.resolved[partition]
 
-    def drop_rows(self, ids: Iterable[int]) -> int:
+    def drop_message_ranges(self, range_ids: Iterable[int]) -> int:
         """Remove the message ranges with these ids from the queue, and return how many messages they had.
 
         Messages that are being sent to the dead-letter topic are kept, because they may already be
@@ -344,25 +375,32 @@ class QueueDispatcher:
         """
         open_messages = self.open_messages
         droppable_ids = [
-            row_id
-            for row_id in ids
-            if row_id in open_messages.messages and row_id not in open_messages.by_phase[SENDING]
+            range_id
+            for range_id in range_ids
+            if range_id in open_messages.messages
+            and range_id not in open_messages.by_phase[SENDING]
         ]
-        return sum(map(open_messages.close_row, droppable_ids))
+        return sum(map(open_messages.remove_finished_range, droppable_ids))
 
     def drop_messages(self, ids: range) -> int:
         """Remove the unfinished messages among these ids from the queue, and return their number."""
-        return self.drop_rows(
-            [first_id for first_id, _, row in self.isolate_rows(ids) if row is not None]
+        return self.drop_message_ranges(
+            [
+                first_id
+                for first_id, _, range_id in self.isolate_message_ranges(ids)
+                if range_id is not None
+            ]
         )
 
-    def drop_waiting_below(self, partition: PartitionId, start: int) -> int:
-        """Drop a partition's ready and delayed messages below offset `start`, and return their number."""
-        self._split_ranges_at(partition, start)
+    def drop_waiting_below(self, partition: PartitionId, start_offset: int) -> int:
+        """Drop a partition's ready and delayed messages below offset `start_offset`, and return their number."""
+        self._split_ranges_at(partition, start_offset)
         waiting_ids = (*self.open_messages.by_phase[READY], *self.open_messages.by_phase[DELAYED])
-        messages = ((id_, self.open_messages.messages[id_]) for id_ in waiting_ids)
-        return self.drop_rows(
-            id_ for id_, row in messages if row.offset < start and row.partition_id == partition
+        messages = ((range_id, self.open_messages.messages[range_id]) for range_id in waiting_ids)
+        return self.drop_message_ranges(
+            id_
+            for id_, message_range in messages
+            if message_range.offset < start_offset and message_range.partition_id == partition
         )
 
     def revive_dead_messages(self, now: ClockReading) -> None:
@@ -376,93 +414,110 @@ class QueueDispatcher:
 
     def process_timers(self, now: ClockReading) -> None:
         """Process the leases, delays and message expiries that are due."""
-        ended_leases: set[int] = set()
-        for id_ in self.open_messages.pop_timed_out(now.monotonic_ms):
-            delivery = self.open_messages.delivery_of(id_)
+        expired_lease_numbers: set[int] = set()
+        for range_id in self.open_messages.pop_timed_out(now.monotonic_ms):
+            delivery = self.open_messages.delivery_of(range_id)
             if delivery.phase == LEASED:
-                if delivery.lease not in ended_leases:  # One dead worker must not trip the breaker.
-                    ended_leases.add(delivery.lease)
+                if (
+                    delivery.lease not in expired_lease_numbers
+                ):  # One dead worker must not trip the breaker.
+                    expired_lease_numbers.add(delivery.lease)
                     self.throttle.record_outcomes(
-                        range(id_, id_ + 1), now.monotonic_ms, failed=True
+                        range(range_id, range_id + 1), now.monotonic_ms, failed=True
                     )
                 self._retry_or_mark_dead(
-                    id_, 0, f"its lease of {delivery.duration_ms} ms ended", now
+                    range_id, 0, f"its lease of {delivery.duration_ms} ms ended", now
                 )
                 continue
             if delivery.phase == DELAYED:
-                self._set_phase(id_, READY)
-            self._schedule_expiry(id_, now)
+                self._set_phase(range_id, READY)
+            self._schedule_expiry(range_id, now)
 
-    def lease(self, count: int, lessee: LeaseOptions, now: ClockReading) -> list[RowLease]:
+    def lease(self, count: int, lease_options: LeaseOptions, now: ClockReading) -> list[RowLease]:
         """Lease up to `count` messages to a worker. They may be sent only after the next commit.
 
         Call `process_timers` before this, and `next_change` before the next `process_timers`. A lease
         is identified by the revision that commits it, so one revision must not lease the same message
         twice.
         """
-        return self._lease_messages(count, lessee, now, self.head.revision + 1, ID_END)
+        return self._lease_messages(
+            count, lease_options, now, self.head.revision + 1, MESSAGE_ID_UPPER_BOUND
+        )
 
-    def lease_early(
-        self, count: int, lessee: LeaseOptions, consumer: int, now: ClockReading
+    def lease_before_commit(
+        self, count: int, lease_options: LeaseOptions, consumer_id: int, now: ClockReading
     ) -> list[RowLease]:
         """Lease up to `count` messages that may be sent to a Consume stream without awaiting a commit.
 
         Only messages that an earlier commit has reserved for this stream qualify.
         """
         ids_end = self.reservation.id_limit_for_uncommitted_leases(
-            consumer, lessee.stored_lease_ms, now.monotonic_ms
+            consumer_id, lease_options.stored_lease_ms, now.monotonic_ms
         )
-        is_tick_due = (
+        is_timer_due = (
             self.open_messages.next_timer_ms() <= now.monotonic_ms
         )  # A message may have expired.
-        if not ids_end or is_tick_due or self.held_reason or not allows_message_runs(self.config):
+        if not ids_end or is_timer_due or self.held_reason or not allows_message_runs(self.config):
             return []
-        return self._lease_messages(count, lessee, now, EARLY_LEASE, ids_end)
+        return self._lease_messages(count, lease_options, now, PRECOMMIT_LEASE_NUMBER, ids_end)
 
     def _lease_messages(
-        self, count: int, lessee: LeaseOptions, now: ClockReading, number: int, ids_end: int
+        self,
+        count: int,
+        lease_options: LeaseOptions,
+        now: ClockReading,
+        lease_number: int,
+        ids_end: int,
     ) -> list[RowLease]:
         """Lease up to `count` of the next messages with ids below `ids_end`.
 
-        `number` identifies the lease in the messages' receipts.
+        `lease_number` identifies the lease in the messages' receipts.
         """
         leases: list[RowLease] = []
         open_messages = self.open_messages
         remaining_bytes = RECEIVE_BYTES_MAX
-        lease_times_ms = now.wall_ms + lessee.lease_ms, lessee.stored_lease_ms
+        lease_times_ms = now.wall_ms + lease_options.lease_ms, lease_options.stored_lease_ms
         remaining_count = count = self.throttle.allowed_now(count, now.monotonic_ms)
         ordered_ids = open_messages.in_delivery_order(
-            lessee.partitions, several_per_key=lessee.several_per_key
+            lease_options.partitions, several_per_key=lease_options.several_per_key
         )
-        for id_ in open_messages.ready_among(lessee.ids) if lessee.ids else ordered_ids:
-            size_bytes = open_messages.messages[id_].size_bytes
-            old_delivery = open_messages.delivery_of(id_)
+        for range_id in (
+            open_messages.ready_among(lease_options.ids) if lease_options.ids else ordered_ids
+        ):
+            size_bytes = open_messages.messages[range_id].size_bytes
+            old_delivery = open_messages.delivery_of(range_id)
             fitting_count = max(remaining_bytes // max(1, size_bytes), 0 if leases else 1)
-            length = min(remaining_count, ids_end - id_, fitting_count)
-            if length <= 0 or (number == EARLY_LEASE and old_delivery is not NEVER_DELIVERED):
+            lease_count = min(remaining_count, ids_end - range_id, fitting_count)
+            if lease_count <= 0 or (
+                lease_number == PRECOMMIT_LEASE_NUMBER and old_delivery is not NEVER_DELIVERED
+            ):
                 break
-            open_messages.split(id_, length)
-            message = open_messages.messages[id_]
-            first_at_ms = old_delivery.first_at_ms or now.wall_ms
+            open_messages.split(range_id, lease_count)
+            message = open_messages.messages[range_id]
+            first_delivered_at_ms = old_delivery.first_at_ms or now.wall_ms
             new_delivery = DeliveryState(
-                LEASED, old_delivery.attempts + 1, number, first_at_ms, *lease_times_ms
+                LEASED,
+                old_delivery.attempts + 1,
+                lease_number,
+                first_delivered_at_ms,
+                *lease_times_ms,
             )
-            open_messages.set_delivery(id_, new_delivery)
-            open_messages.set_timer(id_, now.monotonic_ms + lessee.lease_ms)
-            if lessee.stream_id:
-                open_messages.stream_leases[id_] = lessee
+            open_messages.set_delivery(range_id, new_delivery)
+            open_messages.set_timer(range_id, now.monotonic_ms + lease_options.lease_ms)
+            if lease_options.stream_id:
+                open_messages.stream_leases[range_id] = lease_options
             remaining_count = remaining_count - message.length
             remaining_bytes = remaining_bytes - message.length * size_bytes
             if old_delivery.attempts > 0:
-                self.total_increments["redeliveries"] += message.length
-            leases.append(RowLease(id_, message, new_delivery, bool(old_delivery.first_at_ms)))
+                self.uncommitted_counter_deltas["redeliveries"] += message.length
+            leases.append(RowLease(range_id, message, new_delivery, bool(old_delivery.first_at_ms)))
             if not remaining_count:
                 break
         if leases:
-            if not lessee.ids:
+            if not lease_options.ids:
                 self.reservation.count_leases(count - remaining_count, now.monotonic_ms)
             self.throttle.charge_deliveries(count - remaining_count, now.monotonic_ms)
-            self.total_increments["deliveries"] += count - remaining_count
+            self.uncommitted_counter_deltas["deliveries"] += count - remaining_count
         return leases
 
     def settle(
@@ -471,37 +526,37 @@ class QueueDispatcher:
         """Apply a worker's settlement of one lease, and return the result for each message."""
         results: list[pb.SettleResult] = []
         is_ack = how.disposition == pb.DISPOSITION_ACK
-        for id_, length, row in self.isolate_rows(ids):
+        for first_id, message_count, range_id in self.isolate_message_ranges(ids):
             if (
-                result := self._check_receipt(row, lease, is_late_ok=is_ack)
+                result := self._check_receipt(range_id, lease, is_late_ok=is_ack)
             ) == pb.SETTLE_RESULT_OK:
-                self._settle(range(id_, id_ + length), how, now)
-            results += [result] * length
+                self._settle(range(first_id, first_id + message_count), how, now)
+            results += [result] * message_count
         return results
 
     def take_over_leases(
-        self, ids: range, lease: int, lessee: LeaseOptions, now: ClockReading
+        self, ids: range, lease_number: int, lease_options: LeaseOptions, now: ClockReading
     ) -> list[pb.SettleResult]:
         """Give these leases to a worker that has reconnected, and return the result for each message."""
         results: list[pb.SettleResult] = []
-        for id_, length, row in self.isolate_rows(ids):
-            result = self._check_receipt(row, lease, is_late_ok=False)
+        for first_id, message_count, range_id in self.isolate_message_ranges(ids):
+            result = self._check_receipt(range_id, lease_number, is_late_ok=False)
             if result == pb.SETTLE_RESULT_OK and (
-                lessee.stream_id or id_ in self.open_messages.stream_leases
+                lease_options.stream_id or first_id in self.open_messages.stream_leases
             ):
-                self.open_messages.stream_leases.pop(id_, None)
-                if lessee.stream_id:
-                    self.open_messages.stream_leases[id_] = lessee
-                self._set_timed_phase(id_, LEASED, lessee.lease_ms, now)
-            results += [result] * length
+                self.open_messages.stream_leases.pop(first_id, None)
+                if lease_options.stream_id:
+                    self.open_messages.stream_leases[first_id] = lease_options
+                self._set_timed_phase(first_id, LEASED, lease_options.lease_ms, now)
+            results += [result] * message_count
         return results
 
-    def end_stream_leases(self, session: int, now: ClockReading) -> None:
+    def end_stream_leases(self, stream_id: int, now: ClockReading) -> None:
         """End the leases of a Consume stream that has closed, so that its messages are delivered next."""
         for id_ in [
             id_
-            for id_, lessee in self.open_messages.stream_leases.items()
-            if lessee.stream_id == session
+            for id_, lease_options in self.open_messages.stream_leases.items()
+            if lease_options.stream_id == stream_id
         ]:
             self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
 
@@ -513,41 +568,45 @@ class QueueDispatcher:
         """
         for id_ in list(self.open_messages.by_phase[LEASED]):
             delivery = self.open_messages.delivery_of(id_)
-            was_cut = delivery.until_ms > now.wall_ms + grace_ms + CLOCK_MARGIN_MS
+            was_shortened = delivery.until_ms > now.wall_ms + grace_ms + CLOCK_MARGIN_MS
             if (
-                was_cut
+                was_shortened
                 and delivery.duration_ms == grace_ms
                 and id_ not in self.open_messages.stream_leases
             ):
                 self._retry_or_mark_dead(id_, 0, "its worker disconnected", now)
         self.process_timers(now)
 
-    def unclaimed_rows(self) -> list[int]:
+    def unclaimed_range_ids(self) -> list[int]:
         """Return the ids of the message ranges that the former coordinator may have delivered.
 
         It had reserved them for delivery before a commit, and no worker has claimed them since.
         """
-        leased_rows = (
+        leased_ranges = (
             (id_, self.open_messages.delivery_of(id_))
             for id_ in self.open_messages.by_phase[LEASED]
         )
-        return [id_ for id_, delivery in leased_rows if not (delivery.attempts or delivery.holder)]
+        return [
+            id_ for id_, delivery in leased_ranges if not (delivery.attempts or delivery.holder)
+        ]
 
     def release_unclaimed_messages(self, now: ClockReading) -> None:
         """Requeue the messages that the former coordinator reserved, now that no worker can have them."""
         # A time marks the next delivery as a redelivery.
-        seen_at_ms = now.wall_ms if self.reservation.unreported_consumers else 0
-        for id_ in self.unclaimed_rows():
-            self.open_messages.set_delivery(id_, DeliveryState(first_at_ms=seen_at_ms))
+        first_delivered_at_ms = now.wall_ms if self.reservation.unreported_consumers else 0
+        for id_ in self.unclaimed_range_ids():
+            self.open_messages.set_delivery(id_, DeliveryState(first_at_ms=first_delivered_at_ms))
             self._schedule_expiry(id_, now)
         self.reservation.inherited_until_ms = None
 
     def _lease_to_unknown_worker(self, id_: int, until_ms: float, now: ClockReading) -> None:
         """Mark messages as leased to an unknown worker, as the former coordinator may have sent them."""
-        self.open_messages.set_delivery(id_, DeliveryState(LEASED, 0, EARLY_LEASE, now.wall_ms))
+        self.open_messages.set_delivery(
+            id_, DeliveryState(LEASED, 0, PRECOMMIT_LEASE_NUMBER, now.wall_ms)
+        )
         self._set_timed_phase(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
 
-    def isolate_rows(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
+    def isolate_message_ranges(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
         """Split the queue's message ranges so that none crosses either end of `ids`.
 
         Yield the first id, the length and the range's id for each range within `ids`. For an id that is
@@ -555,53 +614,68 @@ class QueueDispatcher:
         """
         id_ = ids.start
         while id_ < ids.stop:
-            length = 1
-            if (row := self.open_messages.row_of(id_)) is not None:
-                length = min(ids.stop, row + self.open_messages.messages[row].length) - id_
-                self.open_messages.split_out_range(row, id_, length)
-            yield id_, length, None if row is None else id_
-            id_ += length
+            message_count = 1
+            if (range_id := self.open_messages.row_of(id_)) is not None:
+                message_count = (
+                    min(ids.stop, range_id + self.open_messages.messages[range_id].length) - id_
+                )
+                self.open_messages.split_out_range(range_id, id_, message_count)
+            yield id_, message_count, None if range_id is None else id_
+            id_ += message_count
 
-    def _check_receipt(self, row: int | None, lease: int, *, is_late_ok: bool) -> pb.SettleResult:
+    def _check_receipt(
+        self, range_id: int | None, lease_number: int, *, is_late_ok: bool
+    ) -> pb.SettleResult:
         """Return whether a worker's receipt is still valid for these messages, as a `SettleResult`.
 
         If the receipt proves an uncommitted delivery by the former coordinator, that delivery is
         counted now.
         """
-        if row is None:
+        if range_id is None:
             return pb.SETTLE_RESULT_GONE
-        delivery = self.open_messages.delivery_of(row)
-        is_open = delivery.phase < DEAD if is_late_ok else delivery.phase == LEASED
-        if not (lease and delivery.lease == lease and is_open) or delivery.holder:
+        delivery = self.open_messages.delivery_of(range_id)
+        can_be_settled = delivery.phase < DEAD if is_late_ok else delivery.phase == LEASED
+        if (
+            not (lease_number and delivery.lease == lease_number and can_be_settled)
+            or delivery.holder
+        ):
             return pb.SETTLE_RESULT_LEASE_ENDED
         if delivery.phase == LEASED and not delivery.attempts:
-            self.open_messages.set_delivery(row, delivery._replace(attempts=1), keeps_timer=True)
-            self.total_increments["deliveries"] += self.open_messages.messages[row].length
+            self.open_messages.set_delivery(
+                range_id, delivery._replace(attempts=1), keeps_timer=True
+            )
+            self.uncommitted_counter_deltas["deliveries"] += self.open_messages.messages[
+                range_id
+            ].length
         return pb.SETTLE_RESULT_OK
 
     def _settle(self, ids: range, how: pb.Settlement, now: ClockReading) -> None:
-        id_ = ids.start
+        range_id = ids.start
         disposition = how.disposition
         if disposition == pb.DISPOSITION_ACK:
-            self.total_increments["acknowledged"] += self.open_messages.close_row(id_)
+            self.uncommitted_counter_deltas["acknowledged"] += (
+                self.open_messages.remove_finished_range(range_id)
+            )
             self.throttle.record_outcomes(ids, now.monotonic_ms, failed=False)
             return
-        delivery = self.open_messages.delivery_of(id_)
-        is_timed = how.HasField("duration_ms")
+        delivery = self.open_messages.delivery_of(range_id)
+        has_duration = how.HasField("duration_ms")
         if disposition in (pb.DISPOSITION_NACK, pb.DISPOSITION_REJECT):
             self.throttle.record_outcomes(ids, now.monotonic_ms, failed=True)
         if disposition == pb.DISPOSITION_EXTEND:
-            lessee = self.open_messages.stream_leases.get(id_)
-            default_lease_ms = lessee.lease_ms if lessee else delivery.duration_ms
+            lease_options = self.open_messages.stream_leases.get(range_id)
+            default_lease_ms = lease_options.lease_ms if lease_options else delivery.duration_ms
             self._set_timed_phase(
-                id_, LEASED, how.duration_ms if is_timed else default_lease_ms, now
+                range_id, LEASED, how.duration_ms if has_duration else default_lease_ms, now
             )
         elif disposition == pb.DISPOSITION_RELEASE:
-            self.open_messages.set_delivery(id_, delivery._replace(attempts=delivery.attempts - 1))
-            self._set_timed_phase(id_, DELAYED, how.duration_ms, now)
-        elif disposition == pb.DISPOSITION_NACK and is_timed:
+            self.open_messages.set_delivery(
+                range_id, delivery._replace(attempts=delivery.attempts - 1)
+            )
+            self._set_timed_phase(range_id, DELAYED, how.duration_ms, now)
+        elif disposition == pb.DISPOSITION_NACK and has_duration:
             self._retry_or_mark_dead(
-                id_, how.duration_ms, how.error or "its last delivery failed", now
+                range_id, how.duration_ms, how.error or "its last delivery failed", now
             )
         elif disposition == pb.DISPOSITION_NACK:
             for message_id in ids:  # Each message gets its own jitter.
@@ -611,7 +685,7 @@ class QueueDispatcher:
                     message_id, delay_ms, how.error or "its last delivery failed", now
                 )
         else:
-            self._retry_or_mark_dead(id_, None, how.error or "rejected", now)
+            self._retry_or_mark_dead(range_id, None, how.error or "rejected", now)
 
     def _split_ranges_at(self, partition: PartitionId, offset: int) -> None:
         """Split the range of messages that extends across this offset of a partition, if there is one."""
@@ -655,17 +729,20 @@ class QueueDispatcher:
         if self.config.dead_letter_expired:
             self._set_phase(id_, DEAD, "expired")
         else:
-            self.total_increments["expired"] += 1
-            self.open_messages.close_row(id_)
+            self.uncommitted_counter_deltas["expired"] += 1
+            self.open_messages.remove_finished_range(id_)
 
     def _set_timed_phase(self, id_: int, phase: int, duration_ms: int, now: ClockReading) -> None:
         """Mark messages as LEASED or DELAYED, and set the timer that ends this after `duration_ms`."""
         old_delivery = self.open_messages.delivery_of(id_)
         until_ms = now.wall_ms + duration_ms
-        lessee = self.open_messages.stream_leases.get(id_) if phase == LEASED else None
-        stored_ms = min(duration_ms, lessee.grace_ms) if lessee else duration_ms
+        lease_options = self.open_messages.stream_leases.get(id_) if phase == LEASED else None
+        stored_duration_ms = (
+            min(duration_ms, lease_options.grace_ms) if lease_options else duration_ms
+        )
         self.open_messages.set_delivery(
-            id_, old_delivery._replace(phase=phase, until_ms=until_ms, duration_ms=stored_ms)
+            id_,
+            old_delivery._replace(phase=phase, until_ms=until_ms, duration_ms=stored_duration_ms),
         )
         self.open_messages.set_timer(id_, now.monotonic_ms + duration_ms)
 

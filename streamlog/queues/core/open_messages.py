@@ -27,11 +27,20 @@ NEVER_DELIVERED: Final = DeliveryState()
 """The delivery state of a message that was never leased. It is compared by identity."""
 READ_AHEAD_MESSAGES: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
-"""A priority level stops reading while it offers READ_AHEAD_MESSAGES messages, or this many bytes."""
+"""The most bytes of deliverable messages that one priority level of a queue reads ahead.
+
+The level also stops reading when it has READ_AHEAD_MESSAGES deliverable messages.
+"""
 CROWDED_KEYS_PER_LEVEL: Final = 200
-"""A key has too many open messages if this many such keys would fill a priority level."""
+"""The divisor that sets how many unfinished messages one key may have before more are postponed.
+
+A key reaches that limit when it holds 1 / CROWDED_KEYS_PER_LEVEL of its priority level's capacity.
+"""
 SESSION_GRACE_MS: Final = 30_000
-"""How long a stream's lease outlasts its coordinator. Keepalives may take 15 s to notice a failure."""
+"""How long a lease that is tied to a Consume stream stays valid after the queue's coordinator fails.
+
+The worker needs this time to reconnect, and keepalives may take 15 s to notice the failure.
+"""
 
 PartitionFilter = frozenset[PartitionId] | None
 """The partitions from which a receiver accepts messages, or None for all partitions."""
@@ -44,7 +53,7 @@ class LeaseOptions(NamedTuple):
     partitions: PartitionFilter = None
     several_per_key: bool = False
     stream_id: int = 0
-    """The id of the stream with which the leases end, or 0 if they only time out."""
+    """The id of the Consume stream whose closing ends these leases, or 0 if they end only by timing out."""
     grace_ms: int = SESSION_GRACE_MS
     ids: Sequence[int] = ()
     """The ids of specific messages to lease. If there are none, the next messages are leased."""
@@ -74,28 +83,35 @@ class OpenMessages:
     def __init__(self, stored: QueueState, config: QueueConfig) -> None:
         self.messages = stored.messages.copy()
         self._deliveries = stored.deliveries.copy()
-        self.runs = sorted(id_ for id_, row in self.messages.items() if row.run)
-        """The ids of the rows that are runs, in ascending order."""
+        self.runs = sorted(id_ for id_, message_range in self.messages.items() if message_range.run)
+        """The first ids of the message ranges that are stored as runs, in ascending order."""
         self.stream_leases: dict[int, LeaseOptions] = {}
-        """The worker of each row whose lease ends with that worker's stream."""
+        """The lease options of each message range whose lease ends when its worker's Consume stream closes.
+
+        The key is the id of the range's first message.
+        """
         self._deadlines: dict[int, float] = {}
         self._timers: list[tuple[float, int]] = []
         """A heap of (deadline, id). Entries that differ from `_deadlines` are stale."""
-        self._newly_opened: dict[int, MessageRange] = {}
+        self._uncommitted_ranges_by_id: dict[int, MessageRange] = {}
         self._changed: dict[int, DeliveryState] = {}
         self._newly_closed_ids: list[int] = []
         self._redriven_origins: dict[int, PartitionId] = {}
         self.on_pending_entry_closed: Callable[[MessageRange, DeliveryState], None] | None = None
-        """A callback for each closed message that had a holder."""
+        """A callback for each removed message that a Redis consumer or an open transaction was holding."""
         self.on_phase_change: Callable[[range, int | None, int | None], None] | None = None
-        """A callback for each change of phase, used by an index of all messages.
+        """A callback with the message ids, old phase and new phase whenever messages change their phase.
 
-        Setting it lifts the read-ahead limit.
+        A phase is READY, LEASED and so on, or None before a message is read and after it is finished. An
+        index of all messages uses this callback. Setting it lifts the read-ahead limit.
         """
         self.postponed_keys: Sized = ()
         """The keys that have postponed messages."""
         self.limit = config.max_open
-        """How many messages may be open: max.open, or fewer when the node is short of memory."""
+        """The most unfinished messages that the queue may keep in memory.
+
+        It is the setting max.open, or less when the node is short of memory.
+        """
         self.rebuild_indexes(config)
 
     def rebuild_indexes(self, config: QueueConfig) -> None:
@@ -106,25 +122,30 @@ class OpenMessages:
         self.set_limit(config.max_open)
         self._level_by_deliverable_id: dict[int, _PriorityLevel] = {}
         self._deliverable_by_partition: dict[PartitionId, int] = {}
-        """The number of offered rows in each partition that has any."""
+        """The number of message ranges that can be delivered now, for each partition that has any."""
         self._ids_by_key: dict[int, deque[int]] = {}
         self._leased_by_key: Counter[int] = Counter()
         """The number of leased messages per key hash. `_ids_by_key` has the same keys."""
         self.by_phase: list[dict[int, None]] = [{} for _ in range(5)]
         self.counts = [0] * 5
-        """The number of messages in each phase. `by_phase` has the ids of their rows."""
+        """The number of unfinished messages in each phase, indexed by READY, LEASED and so on.
+
+        `by_phase` has the first ids of their message ranges.
+        """
         for id_ in sorted(self.messages):
             self._update_indexes(id_, None, self.delivery_of(id_).phase)
 
     def set_limit(self, count: int) -> None:
         """Limit the number of unfinished messages to `count`, or to the setting max.open if lower."""
         self.limit = min(count, self._max_open)
-        self._level_limit = max(1, self.limit // len(self._levels))
-        self._crowded_key_size = max(1, self._level_limit // CROWDED_KEYS_PER_LEVEL)
+        self._open_limit_per_priority_level = max(1, self.limit // len(self._levels))
+        self._key_backlog_threshold = max(
+            1, self._open_limit_per_priority_level // CROWDED_KEYS_PER_LEVEL
+        )
 
     @property
     def count(self) -> int:
-        """The number of open messages."""
+        """The number of messages that the queue has read and not finished with."""
         return sum(self.counts)
 
     def delivery_of(self, id_: int) -> DeliveryState:
@@ -146,7 +167,7 @@ class OpenMessages:
         With `is_wanted`, a receiver is waiting for them, so the limit on reading ahead does not apply.
         """
         level_state = self._levels[level]
-        free_count = self._level_limit - level_state.open
+        free_count = self._open_limit_per_priority_level - level_state.open
         if self.postponed_keys and level_state.offered and not is_wanted:
             return 0  # Postponed messages are read twice, so read on only when workers need more.
         if not (is_wanted or self.on_phase_change):
@@ -157,15 +178,20 @@ class OpenMessages:
 
     def is_full(self, message: MessageRange) -> bool:
         """Return whether the message's priority level has used up its share of max.open."""
-        return self._priority_level_of(message).open >= self._level_limit
+        return self._priority_level_of(message).open >= self._open_limit_per_priority_level
 
     def is_key_crowded(self, message: MessageRange) -> bool:
         """Return whether a message's key has so many unfinished messages that it should be postponed.
 
         That is never the case while the message's priority level is less than half full.
         """
-        is_long = len(self._ids_by_key.get(message.key_hash, ())) >= self._crowded_key_size
-        return is_long and 2 * self._priority_level_of(message).open >= self._level_limit
+        has_long_backlog = (
+            len(self._ids_by_key.get(message.key_hash, ())) >= self._key_backlog_threshold
+        )
+        return (
+            has_long_backlog
+            and 2 * self._priority_level_of(message).open >= self._open_limit_per_priority_level
+        )
 
     def needs_more_of_key(self, key_hash: int, priorities: Iterable[int]) -> bool:
         """Return whether the queue should read more of a key's postponed messages.
@@ -174,14 +200,17 @@ class OpenMessages:
         more.
         """
         top_level = len(self._levels) - 1
-        return len(self._ids_by_key.get(key_hash, ())) <= self._crowded_key_size // 2 and all(
-            self._levels[min(priority, top_level)].open < self._level_limit
+        return len(self._ids_by_key.get(key_hash, ())) <= self._key_backlog_threshold // 2 and all(
+            self._levels[min(priority, top_level)].open < self._open_limit_per_priority_level
             for priority in priorities
         )
 
     def is_blocked(self) -> bool:
         """Return whether a priority level has reached its share of max.open, yet can deliver nothing."""
-        return any(level.open >= self._level_limit and not level.offered for level in self._levels)
+        return any(
+            level.open >= self._open_limit_per_priority_level and not level.offered
+            for level in self._levels
+        )
 
     def has_deliverable(self, partition_filter: PartitionFilter = None) -> bool:
         """Return whether a message can be delivered now from the partitions in `partition_filter`, or from any."""
@@ -191,7 +220,7 @@ class OpenMessages:
             else not partition_filter.isdisjoint(self._deliverable_by_partition)
         )
 
-    def deliverable_row_lengths(self) -> Iterator[tuple[int, int]]:
+    def deliverable_range_lengths(self) -> Iterator[tuple[int, int]]:
         """Yield the first id and the length of each deliverable range of the lowest priority, by id."""
         return ((id_, self.messages[id_].length) for id_ in self._levels[0].offered)
 
@@ -219,54 +248,58 @@ class OpenMessages:
                 ids_of_key = (
                     self._ids_by_key.get(self.messages[id_].key_hash) if several_per_key else None
                 )
-                for row_id in ids_of_key or (id_,):
-                    if self.delivery_of(row_id).phase != READY:
+                for range_id in ids_of_key or (id_,):
+                    if self.delivery_of(range_id).phase != READY:
                         break
-                    yield row_id
+                    yield range_id
 
     def ready_among(self, ids: Iterable[int]) -> Iterator[int]:
         """Yield those of the ids whose messages are ready, after splitting each off its range."""
-        for id_ in ids:
-            if (row := self.row_of(id_)) is not None and row in self.by_phase[READY]:
-                self.split_out_range(row, id_, 1)
-                yield id_
+        for message_id in ids:
+            if (range_id := self.row_of(message_id)) is not None and range_id in self.by_phase[
+                READY
+            ]:
+                self.split_out_range(range_id, message_id, 1)
+                yield message_id
 
-    def open_row(self, id_: int, message: MessageRange) -> None:
+    def add_ready_range(self, id_: int, message: MessageRange) -> None:
         """Add a newly read message, or range of messages, as ready for delivery."""
-        self.messages[id_] = self._newly_opened[id_] = message
+        self.messages[id_] = self._uncommitted_ranges_by_id[id_] = message
         if message.run:
             insort(self.runs, id_)
         self._update_indexes(id_, None, READY)
 
     def split(self, id_: int, length: int) -> None:
         """Split a range of messages after its first `length`. Both parts keep the delivery state."""
-        original_row = self.messages[id_]
-        if length >= original_row.length:
+        original_range = self.messages[id_]
+        if length >= original_range.length:
             return
-        second_row_id = id_ + length
+        second_range_id = id_ + length
         delivery = self.delivery_of(id_)
-        self.messages[id_] = self._newly_opened[id_] = original_row.subrange(0, length)
-        self.messages[second_row_id] = self._newly_opened[second_row_id] = original_row.subrange(
-            length, original_row.run - length
+        self.messages[id_] = self._uncommitted_ranges_by_id[id_] = original_range.subrange(
+            0, length
         )
-        insort(self.runs, second_row_id)
-        self.by_phase[delivery.phase][second_row_id] = None
+        self.messages[second_range_id] = self._uncommitted_ranges_by_id[second_range_id] = (
+            original_range.subrange(length, original_range.run - length)
+        )
+        insort(self.runs, second_range_id)
+        self.by_phase[delivery.phase][second_range_id] = None
         if delivery is not NEVER_DELIVERED:
-            self._deliveries[second_row_id] = self._changed[second_row_id] = delivery
+            self._deliveries[second_range_id] = self._changed[second_range_id] = delivery
         if id_ in self._deadlines:
-            self.set_timer(second_row_id, self._deadlines[id_])
+            self.set_timer(second_range_id, self._deadlines[id_])
         if id_ in self.stream_leases:
-            self.stream_leases[second_row_id] = self.stream_leases[id_]
+            self.stream_leases[second_range_id] = self.stream_leases[id_]
         if level := self._level_by_deliverable_id.get(id_):
-            self._level_by_deliverable_id[second_row_id] = level
-            level.offered.add(second_row_id)
-            self._deliverable_by_partition[original_row.topic_id, original_row.partition] += 1
+            self._level_by_deliverable_id[second_range_id] = level
+            level.offered.add(second_range_id)
+            self._deliverable_by_partition[original_range.topic_id, original_range.partition] += 1
 
-    def split_out_range(self, row: int, id_: int, length: int) -> None:
-        """Split the range `row`, so that `length` messages from `id_` on form a range of their own."""
-        if id_ > row:
-            self.split(row, id_ - row)
-        self.split(id_, length)
+    def split_out_range(self, range_id: int, first_id: int, length: int) -> None:
+        """Split the range `range_id`, so that `length` messages from `first_id` on form a range of their own."""
+        if first_id > range_id:
+            self.split(range_id, first_id - range_id)
+        self.split(first_id, length)
 
     def replace_with_message(self, id_: int, message: MessageRange) -> None:
         """Replace a range of one message by a description that also has its key and priority.
@@ -277,7 +310,7 @@ class OpenMessages:
         self._update_indexes(id_, phase, None)
         if self.messages[id_].run:
             del self.runs[bisect_left(self.runs, id_)]
-        self.messages[id_] = self._newly_opened[id_] = message
+        self.messages[id_] = self._uncommitted_ranges_by_id[id_] = message
         self._update_indexes(id_, None, phase)
 
     def set_delivery(self, id_: int, delivery: DeliveryState, *, keeps_timer: bool = False) -> None:
@@ -290,24 +323,24 @@ class OpenMessages:
             self.stream_leases.pop(id_, None)
         self._update_indexes(id_, old_phase, delivery.phase)
 
-    def close_row(self, id_: int) -> int:
+    def remove_finished_range(self, range_id: int) -> int:
         """Remove a range of messages that the queue has finished with, and return its length."""
         self._update_indexes(
-            id_, (delivery := self._deliveries.pop(id_, NEVER_DELIVERED)).phase, None
+            range_id, (delivery := self._deliveries.pop(range_id, NEVER_DELIVERED)).phase, None
         )
         if delivery.holder and self.on_pending_entry_closed:
-            self.on_pending_entry_closed(self.messages[id_], delivery)
-        if (message := self.messages.pop(id_)).run:
-            del self.runs[bisect_left(self.runs, id_)]
-        for by_id in (
+            self.on_pending_entry_closed(self.messages[range_id], delivery)
+        if (message := self.messages.pop(range_id)).run:
+            del self.runs[bisect_left(self.runs, range_id)]
+        for values_by_range_id in (
             self._deadlines,
             self._redriven_origins,
             self.stream_leases,
-            self._newly_opened,
+            self._uncommitted_ranges_by_id,
             self._changed,
         ):
-            by_id.pop(id_, None)
-        self._newly_closed_ids.append(id_)
+            values_by_range_id.pop(range_id, None)
+        self._newly_closed_ids.append(range_id)
         return message.length
 
     def set_origin(self, id_: int, partition: PartitionId) -> None:
@@ -328,8 +361,8 @@ class OpenMessages:
 
     def take_changes(self) -> tuple[dict[int, MessageRange], dict[int, DeliveryState], list[int]]:
         """Return and forget the uncommitted changes: new messages, delivery states and finished ids."""
-        changes = self._newly_opened, self._changed, self._newly_closed_ids
-        self._newly_opened = {}
+        changes = self._uncommitted_ranges_by_id, self._changed, self._newly_closed_ids
+        self._uncommitted_ranges_by_id = {}
         self._changed = {}
         self._newly_closed_ids = []
         return changes
@@ -339,7 +372,7 @@ class OpenMessages:
         self._deadlines[id_] = deadline_ms
         heapq.heappush(self._timers, (deadline_ms, id_))
         if len(self._timers) > 2 * len(self._deadlines) + READ_AHEAD_MESSAGES:
-            self._timers = sorted((at_ms, row_id) for row_id, at_ms in self._deadlines.items())
+            self._timers = sorted((at_ms, range_id) for range_id, at_ms in self._deadlines.items())
 
     def next_timer_ms(self) -> float:
         """Return the earliest deadline, or infinity if there is none."""
@@ -359,29 +392,29 @@ class OpenMessages:
         `old_phase` is None for new messages, and `new_phase` is None for finished ones.
         """
         message = self.messages[id_]
-        length = message.run or 1
+        message_count = message.run or 1
         if self.on_phase_change:
-            self.on_phase_change(range(id_, id_ + length), old_phase, new_phase)
+            self.on_phase_change(range(id_, id_ + message_count), old_phase, new_phase)
         if old_phase is None:
-            self._priority_level_of(message).open += length
+            self._priority_level_of(message).open += message_count
         else:
             del self.by_phase[old_phase][id_]
-            self.counts[old_phase] -= length
+            self.counts[old_phase] -= message_count
         if new_phase is None:
-            self._priority_level_of(message).open -= length
+            self._priority_level_of(message).open -= message_count
         else:
             self.by_phase[new_phase][id_] = None
-            self.counts[new_phase] += length
+            self.counts[new_phase] += message_count
         if not (key_hash := message.key_hash) or not self._is_ordered_by_key:
             self._set_deliverable(id_, new_phase == READY)
             return
         ids_of_key = self._ids_by_key.setdefault(key_hash, deque())
-        was_in_line, is_in_line = (
+        was_in_key_order, is_in_key_order = (
             phase is not None and phase < DEAD for phase in (old_phase, new_phase)
         )
-        if is_in_line and not was_in_line:
+        if is_in_key_order and not was_in_key_order:
             ids_of_key.append(id_)
-        elif was_in_line and not is_in_line:
+        elif was_in_key_order and not is_in_key_order:
             ids_of_key.remove(id_)
             self._set_deliverable(id_, False)
         self._leased_by_key[key_hash] += (1 if new_phase == LEASED else 0) - (
@@ -395,12 +428,12 @@ class OpenMessages:
         else:
             del self._ids_by_key[key_hash], self._leased_by_key[key_hash]
 
-    def _set_deliverable(self, id_: int, is_offered: bool) -> None:
-        if is_offered == (id_ in self._level_by_deliverable_id):
+    def _set_deliverable(self, id_: int, is_deliverable: bool) -> None:
+        if is_deliverable == (id_ in self._level_by_deliverable_id):
             return
         message = self.messages[id_]
         partition = self._partition_of(id_)
-        if is_offered:
+        if is_deliverable:
             level = self._priority_level_of(message)
             count_change = message.run or 1
             self._level_by_deliverable_id[id_] = level

@@ -1,11 +1,11 @@
 """Keeps the pending entries of a queue that is the consumer group of a Redis stream.
 
 An entry is *pending* from its delivery to a named consumer, its *holder*, until it is acknowledged.
-To the dispatcher it is a leased message without a timer. The number of its lease is the id of the
-call that delivered it, so a call that is repeated after a failover finds its entries again.
+The queue's dispatcher sees it as a leased message without a timer. Its lease number is the id of
+the call that delivered it, so a call that is repeated after a failover finds its entries again.
 
-Invariant: a pending entry is a row of one message, so the dispatcher never splits it. Its timestamp
-is the time in its id, which therefore outlives its record.
+Invariant: a pending entry is a `MessageRange` of one message, so the dispatcher never splits it.
+Its timestamp is the time part of its stream id, so that id is known even after the record is gone.
 Invariant: an offset is pending at most once.
 """
 
@@ -30,13 +30,13 @@ from streamlog.queues.core.state import (
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 HOLDERS_MAX: Final = 10_000
-"""The most consumers of one group.
+"""The most consumers that one Redis consumer group may have.
 
-A further one replaces the longest idle one without pending entries.
+At this limit, a new consumer replaces the longest idle consumer that has no pending entries.
 """
 DELETED_AT_ONCE: Final = 1_000
 ANY_HOLDER: Final = 0
-"""The holder id that stands for all consumers of the group."""
+"""The special consumer id that selects the pending entries of all consumers of a Redis group."""
 
 PendingId = tuple[int, int]
 """The id of a stream entry, as a pair of its time and its offset."""
@@ -50,23 +50,26 @@ class _PendingIndex:
 
     def __init__(self) -> None:
         self.rows: dict[int, int] = {}
-        """The row of each pending offset."""
+        """The queue's message id for each pending entry, by the entry's offset."""
         self.ids: dict[int, SortedList[PendingId]] = {}
-        """The entries of each holder that has any. ANY_HOLDER has them all."""
+        """The sorted ids of each consumer's pending entries, by consumer id. ANY_HOLDER maps to all of them.
+
+        A consumer without pending entries is left out.
+        """
 
     def add(self, row: int, message: MessageRange, delivery: DeliveryState) -> None:
         self.rows[message.offset] = row
-        for holder in (ANY_HOLDER, delivery.holder):
-            if holder not in self.ids:
-                self.ids[holder] = SortedList()
-            self.ids[holder].add((message.timestamp_ms, message.offset))
+        for consumer_id in (ANY_HOLDER, delivery.holder):
+            if consumer_id not in self.ids:
+                self.ids[consumer_id] = SortedList()
+            self.ids[consumer_id].add((message.timestamp_ms, message.offset))
 
     def remove(self, message: MessageRange, delivery: DeliveryState) -> None:
         del self.rows[message.offset]
-        for holder in (ANY_HOLDER, delivery.holder):
-            self.ids[holder].remove((message.timestamp_ms, message.offset))
-            if not self.ids[holder]:
-                del self.ids[holder]
+        for consumer_id in (ANY_HOLDER, delivery.holder):
+            self.ids[consumer_id].remove((message.timestamp_ms, message.offset))
+            if not self.ids[consumer_id]:
+                del self.ids[consumer_id]
 
 
 class PendingEntryList:
@@ -83,11 +86,14 @@ class PendingEntryList:
         self.consumer_names = {consumer.id: name for name, consumer in self.holders.items()}
         self._changed: dict[bytes, StreamConsumer | None] = {}
         self.must_commit = False
-        """Whether a commit is needed. A change of only the consumers' times waits for another commit."""
+        """Whether the queue must commit, because its consumers have changed or a call's result was stored.
+
+        If only the consumers' last-seen and last-active times have changed, they wait for another commit.
+        """
         self._open_messages.on_pending_entry_closed = self._index.remove
-        for row, delivery in stored.deliveries.items():
+        for message_id, delivery in stored.deliveries.items():
             if delivery.holder:
-                self._index.add(row, stored.messages[row], delivery)
+                self._index.add(message_id, stored.messages[message_id], delivery)
 
     def add_changes(self, change: QueueChange) -> None:
         """Write the consumers that were added, changed or deleted into the queue's next commit record."""
@@ -100,14 +106,14 @@ class PendingEntryList:
 
         `is_active` says that the consumer has got entries, and not only asked for them.
         """
-        if (holder := self.holders.get(name)) is None:
+        if (consumer := self.holders.get(name)) is None:
             self._evict_idle_consumer()
-            holder = StreamConsumer(max(self.consumer_names, default=0) + 1, now_ms)
-            self.consumer_names[holder.id] = name
+            consumer = StreamConsumer(max(self.consumer_names, default=0) + 1, now_ms)
+            self.consumer_names[consumer.id] = name
             self.must_commit = True
-        active_at_ms = now_ms if is_active else holder.active_at_ms
-        self.holders[name] = self._changed[name] = StreamConsumer(holder.id, now_ms, active_at_ms)
-        return holder.id
+        active_at_ms = now_ms if is_active else consumer.active_at_ms
+        self.holders[name] = self._changed[name] = StreamConsumer(consumer.id, now_ms, active_at_ms)
+        return consumer.id
 
     def delete_consumer(self, name: bytes) -> int:
         """Delete a Redis consumer with its pending entries, and return how many entries were deleted.
@@ -115,10 +121,10 @@ class PendingEntryList:
         If the result is DELETED_AT_ONCE, the consumer still exists and may have more entries, so call
         this again.
         """
-        if (holder := self.holders.get(name)) is None:
+        if (consumer := self.holders.get(name)) is None:
             return 0
-        if len(ids := list(islice(self.ids(holder.id), DELETED_AT_ONCE))) < DELETED_AT_ONCE:
-            del self.holders[name], self.consumer_names[holder.id]
+        if len(ids := list(islice(self.ids(consumer.id), DELETED_AT_ONCE))) < DELETED_AT_ONCE:
+            del self.holders[name], self.consumer_names[consumer.id]
             self._changed[name] = None
             self.must_commit = True
         return sum(self.close(pending_id, "purged") for pending_id in ids)
@@ -157,20 +163,22 @@ class PendingEntryList:
         ids = self._index.ids.get(ANY_HOLDER)
         return [ids[0], ids[-1]] if ids else []
 
-    def __contains__(self, id_: PendingId) -> bool:
-        return id_[1] in self._index.rows and self.message(id_).timestamp_ms == id_[0]
+    def __contains__(self, entry_id: PendingId) -> bool:
+        return (
+            entry_id[1] in self._index.rows and self.message(entry_id).timestamp_ms == entry_id[0]
+        )
 
-    def message_id_of(self, id_: PendingId) -> int | None:
+    def message_id_of(self, entry_id: PendingId) -> int | None:
         """Return the queue's message id for a stream entry, or None if the entry is not pending."""
-        return self._index.rows[id_[1]] if id_ in self else None
+        return self._index.rows[entry_id[1]] if entry_id in self else None
 
     def message(self, id_: PendingId) -> MessageRange:
         """Return the queue's description of a pending entry, such as its offset and its size."""
         return self._open_messages.messages[self._index.rows[id_[1]]]
 
-    def delivery(self, id_: PendingId) -> DeliveryState:
+    def delivery(self, entry_id: PendingId) -> DeliveryState:
         """Return the delivery state of a pending entry."""
-        return self._open_messages.delivery_of(self._index.rows[id_[1]])
+        return self._open_messages.delivery_of(self._index.rows[entry_id[1]])
 
     def add(self, row: int, time_ms: int, holder: int, call_id: int, now_ms: int) -> None:
         """Deliver the first message of the ready range `row` to a consumer, as a pending entry.
@@ -190,30 +198,35 @@ class PendingEntryList:
             expires_at_ms=0,
         )
         if message.offset in self._index.rows:  # The group was set back to an earlier id.
-            self._open_messages.close_row(self._index.rows[message.offset])
+            self._open_messages.remove_finished_range(self._index.rows[message.offset])
         self._open_messages.replace_with_message(row, message)
         self._set_delivery(row, DeliveryState(LEASED, 1, call_id, now_ms, now_ms, holder=holder))
 
     def redeliver(
-        self, id_: PendingId, holder: int, call_id: int, at_ms: int, deliveries: int
+        self,
+        entry_id: PendingId,
+        consumer_id: int,
+        call_id: int,
+        delivered_at_ms: int,
+        delivery_count: int,
     ) -> None:
         """Record another delivery of a pending entry, to the same consumer or to another."""
-        row = self._index.rows[id_[1]]
-        old_delivery = self.delivery(id_)
-        self._index.remove(self.message(id_), old_delivery)
-        self._dispatcher.total_increments["redeliveries"] += 1
+        message_id = self._index.rows[entry_id[1]]
+        old_delivery = self.delivery(entry_id)
+        self._index.remove(self.message(entry_id), old_delivery)
+        self._dispatcher.uncommitted_counter_deltas["redeliveries"] += 1
         self._set_delivery(
-            row,
+            message_id,
             old_delivery._replace(
-                attempts=deliveries, lease=call_id, until_ms=at_ms, holder=holder
+                attempts=delivery_count, lease=call_id, until_ms=delivered_at_ms, holder=consumer_id
             ),
         )
 
-    def release(self, id_: PendingId) -> None:
+    def release(self, entry_id: PendingId) -> None:
         """Make an entry ready again, because its consumer has never received it."""
-        row = self._index.rows[id_[1]]
-        self._index.remove(self.message(id_), self.delivery(id_))
-        self._open_messages.set_delivery(row, DeliveryState())
+        message_id = self._index.rows[entry_id[1]]
+        self._index.remove(self.message(entry_id), self.delivery(entry_id))
+        self._open_messages.set_delivery(message_id, DeliveryState())
 
     def close(self, id_: PendingId, total: str) -> bool:
         """Remove a pending entry from the group, and return whether it was pending.
@@ -221,12 +234,12 @@ class PendingEntryList:
         `total` names the counter of `QueueTotals` to increment, such as "purged".
         """
         if is_pending := id_ in self:
-            self._dispatcher.total_increments[total] += self._open_messages.close_row(
-                self._index.rows[id_[1]]
+            self._dispatcher.uncommitted_counter_deltas[total] += (
+                self._open_messages.remove_finished_range(self._index.rows[id_[1]])
             )
         return is_pending
 
-    def _set_delivery(self, row: int, delivery: DeliveryState) -> None:
-        self._open_messages.set_delivery(row, delivery)
-        self._index.add(row, self._open_messages.messages[row], delivery)
-        self._dispatcher.total_increments["deliveries"] += 1
+    def _set_delivery(self, message_id: int, delivery: DeliveryState) -> None:
+        self._open_messages.set_delivery(message_id, delivery)
+        self._index.add(message_id, self._open_messages.messages[message_id], delivery)
+        self._dispatcher.uncommitted_counter_deltas["deliveries"] += 1

@@ -1,11 +1,12 @@
-"""Keeps the messages that wait behind one key from using up max.open.
+"""Keeps one key's backlog from using up a queue's limit on unfinished messages, the setting max.open.
 
-When a key has too many open messages, the queue *postpones* its further ones. It moves its cursor
-past them, and stores only the range of offsets in which they lie. It reads that range again when
-the key has room (docs/adr/0036-queues-as-subscriptions.md).
+When a key has too many unfinished messages, the queue *postpones* its further ones. The queue moves
+its read position past them, and stores only the range of offsets in which they lie. It reads that
+range again when the key has room (docs/adr/0036-queues-as-subscriptions.md).
 
-Invariant: a range contains no open or finished message of its key and priority. To keep that true,
-all new messages of a key are postponed while it has a range, whatever the queue's settings are.
+Invariant: a range contains only postponed messages of its key and priority, none that were admitted
+or finished. To keep that true, all new messages of a key are postponed while it has a range,
+whatever the queue's settings are.
 """
 
 from __future__ import annotations
@@ -37,7 +38,8 @@ class PostponedKeys:
     ) -> None:
         self._open_messages = open_messages
         self._ranges: dict[PartitionKey, dict[int, PostponedRange]] = {}
-        """The ranges of each key, by priority. The keys are in round-robin order."""
+        """The offset ranges of each key's postponed messages, by priority. The keys are in round-robin order.
+        """
         for partition, ranges in stored.items():
             for postponed_range in ranges:
                 self._ranges.setdefault((partition, postponed_range.key_hash), {})[
@@ -45,7 +47,8 @@ class PostponedKeys:
                 ] = postponed_range
         open_messages.postponed_keys = self._ranges
         self.changed_partitions: dict[PartitionId, None] = {}
-        """The partitions whose ranges the next change must store."""
+        """The partitions whose ranges of postponed offsets have changed since the queue's last commit record.
+        """
 
     def __bool__(self) -> bool:
         return bool(self._ranges)

@@ -24,20 +24,30 @@ from streamlog.queues.core.state import Cursors, MessageRange
 from streamlog.queues.v1.queues_pb2 import QueueHead
 
 RESERVATION_WINDOW_MS: Final = 2_000
-"""How long a reservation may be used, and how long a queue or a partition counts as active."""
-RESERVED_MESSAGES_MIN: Final = 16
-"""The fewest waiting messages that are reserved. It is also how many offsets are reserved at a time."""
-GROWTH_FACTOR: Final = 2
-"""A change reserves this many further messages for each one that it leases."""
-LOCAL_WORKER_ID: Final = 1
-"""The consumer id of every coordinator's `LocalWorker`.
+"""How long a committed reservation lets a queue deliver messages before their leases are committed.
 
-Its leases end within seconds of a failover. While it is alone, offsets are therefore reserved as
-generously as waiting messages, and a busy queue's deliveries never wait for a commit.
+It is also how long a queue counts as active after a lease, and a partition after a read.
+"""
+RESERVED_MESSAGES_MIN: Final = 16
+"""The fewest waiting messages that a queue reserves for delivery before their leases are committed.
+
+If too few messages wait, it is also how many future offsets of a partition are reserved at a time.
+"""
+RESERVED_PER_LEASED_MESSAGE: Final = 2
+"""How many more messages a queue's commit reserves for each message leased since the previous commit."""
+LOCAL_WORKER_ID: Final = 1
+"""The consumer id of `LocalWorker`, with which the messaging protocols consume a queue in process.
+
+Every coordinator uses this id. That worker's leases end within seconds of a failover. While it is
+the queue's only consumer, future offsets are therefore reserved as generously as waiting messages,
+and a busy queue's deliveries never wait for a commit.
 """
 PARTITIONS_MAX: Final = 64
 CONSUMERS_MAX: Final = 256
-"""The most streams that a reservation names. The others get their messages after a commit."""
+"""The most Consume streams that one reservation lets receive messages before their leases commit.
+
+Further streams get their messages only after a commit.
+"""
 
 
 class _ReservedOffsets(NamedTuple):
@@ -81,7 +91,10 @@ class LeaseReservation:
                 reserved_range
             )
         self.inherited_until_ms = lasts_until_ms if head.HasField("reservation") else None
-        """The end of the former coordinator's early leases, or None once they are accounted for."""
+        """The monotonic time by which all leases that the former coordinator granted without a commit end.
+
+        It is None if there are no such leases, or once they are accounted for.
+        """
         self.unreported_consumers = dict.fromkeys(head.reservation.consumers)
         """The former coordinator's streams whose workers have not reported what they hold."""
         self._last_read_at_ms: dict[PartitionId, float] = {}
@@ -106,14 +119,16 @@ class LeaseReservation:
         self._leased_count = self._leased_count + count
         self._last_leased_at_ms = now_ms
 
-    def id_limit_for_uncommitted_leases(self, consumer: int, lease_ms: int, now_ms: float) -> int:
+    def id_limit_for_uncommitted_leases(
+        self, consumer_id: int, lease_ms: int, now_ms: float
+    ) -> int:
         """Return the id below which messages may now be leased to a stream without awaiting a commit.
 
         Return 0 if the reservation does not cover this stream, or leases of this length.
         """
-        for terms in (self._committed_limits, self._proposed_limits):
-            is_named = consumer in terms.consumers and lease_ms <= terms.lease_ms
-            if not is_named or now_ms >= terms.usable_until_ms:
+        for lease_limits in (self._committed_limits, self._proposed_limits):
+            is_covered = consumer_id in lease_limits.consumers and lease_ms <= lease_limits.lease_ms
+            if not is_covered or now_ms >= lease_limits.usable_until_ms:
                 return 0
         return min(self._committed_limits.ids_end, self._proposed_limits.ids_end)
 
@@ -140,35 +155,37 @@ class LeaseReservation:
         self,
         head: QueueHead,
         cursors: Cursors,
-        deliverable_rows: Iterable[tuple[int, int]],
-        consumers: Mapping[int, int],
+        deliverable_ranges: Iterable[tuple[int, int]],
+        lease_ms_by_consumer: Mapping[int, int],
         now_ms: float,
         wall_ms: int,
     ) -> None:
         """Renew the reservation, and write it into `head`, which is about to be committed.
 
-        `deliverable_rows` has the first id and the length of each deliverable range of messages, by ascending
-        id. `consumers` has the lease length of each Consume stream that should get messages before
+        `deliverable_ranges` has the first id and the length of each deliverable range of messages, by ascending
+        id. `lease_ms_by_consumer` has the lease length of each Consume stream that should get messages before
         their commit.
         """
-        target_count = RESERVED_MESSAGES_MIN + GROWTH_FACTOR * self._leased_count
+        target_count = RESERVED_MESSAGES_MIN + RESERVED_PER_LEASED_MESSAGE * self._leased_count
         self._leased_count = 0
         if self.inherited_until_ms is not None:
             head.reservation.consumers[:] = self.unreported_consumers
             del head.reservation.offsets[:]
-        elif consumers and now_ms < self._last_leased_at_ms + RESERVATION_WINDOW_MS:
-            ids_end = _id_after(target_count, deliverable_rows)
+        elif lease_ms_by_consumer and now_ms < self._last_leased_at_ms + RESERVATION_WINDOW_MS:
+            ids_end = _id_after(target_count, deliverable_ranges)
             offset_count = (
-                2 * target_count if consumers.keys() == {LOCAL_WORKER_ID} else RESERVED_MESSAGES_MIN
+                2 * target_count
+                if lease_ms_by_consumer.keys() == {LOCAL_WORKER_ID}
+                else RESERVED_MESSAGES_MIN
             )
             self._renew_offsets(head, {} if ids_end else cursors, offset_count, now_ms)
-            lease_ms = max(consumers.values())
+            lease_ms = max(lease_ms_by_consumer.values())
             ids_end = ids_end or head.next_message_id
             self._proposed_limits = _EarlyLeaseLimits(
-                consumers, lease_ms, now_ms + RESERVATION_WINDOW_MS, ids_end
+                lease_ms_by_consumer, lease_ms, now_ms + RESERVATION_WINDOW_MS, ids_end
             )
             head.ClearField("reservation")
-            head.reservation.consumers[:] = consumers
+            head.reservation.consumers[:] = lease_ms_by_consumer
             head.reservation.ids_end = ids_end
             head.reservation.duration_ms = RESERVATION_WINDOW_MS + lease_ms
             head.reservation.until_ms = wall_ms + RESERVATION_WINDOW_MS + lease_ms
@@ -176,11 +193,11 @@ class LeaseReservation:
             self._proposed_limits = _EarlyLeaseLimits()
             self.offsets = {}
             head.ClearField("reservation")
-        for (topic_id, number), reserved_ranges in self.offsets.items():
+        for (topic_id, partition_number), reserved_ranges in self.offsets.items():
             for reserved_range in reserved_ranges:
                 head.reservation.offsets.add(
                     topic_id=topic_id,
-                    partition=number,
+                    partition=partition_number,
                     offset=reserved_range.offset,
                     length=reserved_range.offset_count,
                     first_id=reserved_range.first_id,
@@ -194,9 +211,9 @@ class LeaseReservation:
         self, head: QueueHead, cursors: Cursors, offset_count: int, now_ms: float
     ) -> None:
         self._last_read_at_ms = {
-            partition: at_ms
-            for partition, at_ms in self._last_read_at_ms.items()
-            if now_ms < at_ms + RESERVATION_WINDOW_MS and partition in cursors
+            partition: read_at_ms
+            for partition, read_at_ms in self._last_read_at_ms.items()
+            if now_ms < read_at_ms + RESERVATION_WINDOW_MS and partition in cursors
         }
         old_offsets = self.offsets
         self.offsets = {}
@@ -208,20 +225,24 @@ class LeaseReservation:
                 for reserved_range in ranges
                 if reserved_range.offset + reserved_range.offset_count > cursor
             ]
-            end = kept_ranges[-1].offset + kept_ranges[-1].offset_count if kept_ranges else cursor
-            if end - cursor <= offset_count // 2:
-                kept_ranges.append(_ReservedOffsets(end, offset_count, head.next_message_id))
+            reserved_end_offset = (
+                kept_ranges[-1].offset + kept_ranges[-1].offset_count if kept_ranges else cursor
+            )
+            if reserved_end_offset - cursor <= offset_count // 2:
+                kept_ranges.append(
+                    _ReservedOffsets(reserved_end_offset, offset_count, head.next_message_id)
+                )
                 head.next_message_id += offset_count
             self.offsets[partition] = kept_ranges
 
 
-def _id_after(count: int, rows: Iterable[tuple[int, int]]) -> int:
+def _id_after(count: int, range_ids_and_lengths: Iterable[tuple[int, int]]) -> int:
     """Return the message id that follows the first `count` messages, or 0 if there are fewer.
 
-    `rows` has the first id and the length of each range of messages.
+    `range_ids_and_lengths` has the first id and the length of each range of messages.
     """
-    for id_, message_count in rows:
+    for first_id, message_count in range_ids_and_lengths:
         if message_count >= count:
-            return id_ + count
+            return first_id + count
         count -= message_count
     return 0

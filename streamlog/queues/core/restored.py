@@ -37,35 +37,41 @@ def change_from_backup(saved_state: QueueChange) -> QueueChange:
     change.head.revision = 1
     change.ClearField("staged")
     change.ClearField("session_locks")
-    for name in ("outbox", "reservation", "recipients", "recovery_epochs"):
-        change.head.ClearField(name)
+    for field_name in ("outbox", "reservation", "recipients", "recovery_epochs"):
+        change.head.ClearField(field_name)
     for resolved_offsets in change.resolved:
         resolved_offsets.recovery_epoch = 0
-    rows = change.deliveries
-    for row, phase in enumerate(rows.phase):
-        rows.lease[row] = 0
-        if phase == LEASED and not (rows.holder and rows.holder[row]):
-            rows.phase[row], rows.attempts[row] = READY, max(0, rows.attempts[row] - 1)
-            rows.until_ms[row] = rows.duration_ms[row] = 0
+    delivery_columns = change.deliveries
+    for index, phase in enumerate(delivery_columns.phase):
+        delivery_columns.lease[index] = 0
+        if phase == LEASED and not (delivery_columns.holder and delivery_columns.holder[index]):
+            delivery_columns.phase[index], delivery_columns.attempts[index] = (
+                READY,
+                max(0, delivery_columns.attempts[index] - 1),
+            )
+            delivery_columns.until_ms[index] = delivery_columns.duration_ms[index] = 0
         elif phase == SENDING:
-            rows.phase[row] = DEAD
+            delivery_columns.phase[index] = DEAD
     return change
 
 
 def _check_columns(saved_state: QueueChange) -> None:
     """Refuse a saved state that the replicas could not replay, which would stop all their queues."""
-    opened_rows = saved_state.opened
+    message_columns = saved_state.opened
     deliveries = saved_state.deliveries
-    message_fields = MessageRange._fields if opened_rows.run else MessageRange._fields[:-1]
+    message_fields = MessageRange._fields if message_columns.run else MessageRange._fields[:-1]
     delivery_fields = DeliveryState._fields if deliveries.holder else DeliveryState._fields[:-1]
     if not (
-        all(len(getattr(opened_rows, name)) == len(opened_rows.id) for name in message_fields)
+        all(
+            len(getattr(message_columns, name)) == len(message_columns.id)
+            for name in message_fields
+        )
         and all(len(getattr(deliveries, name)) == len(deliveries.id) for name in delivery_fields)
         and all(len(cursor.offsets) == PRIORITY_LEVELS_MAX for cursor in saved_state.cursors)
         and all(map(_has_valid_postponed_ranges, saved_state.cursors))
-        and max(opened_rows.priority, default=0) < PRIORITY_LEVELS_MAX
+        and max(message_columns.priority, default=0) < PRIORITY_LEVELS_MAX
         and max(deliveries.phase, default=0) <= SENDING
-        and frozenset(opened_rows.id).issuperset(deliveries.id)
+        and frozenset(message_columns.id).issuperset(deliveries.id)
         and not saved_state.deleted
         and _has_valid_stream_consumers(saved_state)
     ):
@@ -84,16 +90,18 @@ def _has_valid_postponed_ranges(cursor: Cursor) -> bool:
 
 def _has_valid_stream_consumers(saved_state: QueueChange) -> bool:
     """Return whether each pending Redis stream entry is leased once, to a consumer that exists."""
-    rows = saved_state.deliveries
+    delivery_columns = saved_state.deliveries
     offsets_by_id = dict(zip(saved_state.opened.id, saved_state.opened.offset, strict=True))
     consumer_ids = {consumer.id for consumer in saved_state.holders if not consumer.deleted}
-    pending_rows = [row for row, holder in enumerate(rows.holder) if holder]
+    pending_indexes = [row for row, holder in enumerate(delivery_columns.holder) if holder]
     return (
         len(consumer_ids)
         == len({consumer.name for consumer in saved_state.holders})
         == len(saved_state.holders)
         and all(
-            rows.holder[row] in consumer_ids and rows.phase[row] == LEASED for row in pending_rows
+            delivery_columns.holder[row] in consumer_ids and delivery_columns.phase[row] == LEASED
+            for row in pending_indexes
         )
-        and len({offsets_by_id[rows.id[row]] for row in pending_rows}) == len(pending_rows)
+        and len({offsets_by_id[delivery_columns.id[row]] for row in pending_indexes})
+        == len(pending_indexes)
     )

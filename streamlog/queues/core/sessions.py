@@ -15,11 +15,14 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 
 STATE_BYTES_MAX: Final = 256 << 10
 STATES_BYTES_MAX: Final = 4 << 20
-"""The limit for all states of one queue, which every replica keeps in memory."""
+"""The size limit for the states of all message sessions of one queue. Replicas keep them in memory."""
 STATE_OVERHEAD_BYTES: Final = 64
 """The overhead that is counted for each session state, in addition to the state and the session's id."""
 COORDINATOR_BYTES_MAX: Final = 32 << 20
-"""The limit for the states of all queues of one coordinator, which are in one snapshot."""
+"""The size limit for the message session states of all queues at one coordinator.
+
+They are all stored in one snapshot.
+"""
 
 
 class SessionStateBudget:
@@ -34,11 +37,11 @@ class SessionStateBudget:
         self._usage_by_queue: dict[str, tuple[str, int]] = {}
         self._has_counted_all_queues = False
 
-    def set_usage(self, queue: str, user: str, size_bytes: int) -> None:
+    def set_usage(self, queue_name: str, user: str, size_bytes: int) -> None:
         """Record the current size of a queue's session states."""
-        self._memory_limit.release(*self._usage_by_queue.pop(queue, (user, 0)))
+        self._memory_limit.release(*self._usage_by_queue.pop(queue_name, (user, 0)))
         if size_bytes:
-            self._usage_by_queue[queue] = user, size_bytes
+            self._usage_by_queue[queue_name] = user, size_bytes
             self._memory_limit.take(user, size_bytes)
 
     def check_room(self, user: str, added_bytes: int) -> None:
@@ -76,19 +79,19 @@ class StoredSessions:
         self._user = head.session_user
         budget.set_usage(self._queue, self._user, self._size_bytes)
 
-    def set_lock(self, session: str, token: int) -> None:
+    def set_lock(self, session_id: str, lock_token: int) -> None:
         """Lock a message session for the receiver with this token, or unlock it if the token is 0."""
-        self.locks[session] = self._changed_locks[session] = token
-        if not token:
-            del self.locks[session]
+        self.locks[session_id] = self._changed_locks[session_id] = lock_token
+        if not lock_token:
+            del self.locks[session_id]
 
-    def set_state(self, session: str, state: bytes, user: str) -> None:
+    def set_state(self, session_id: str, state: bytes, user: str) -> None:
         """Replace a session's state, or delete it if it is empty. Raises METADATA_TOO_LARGE.
 
         All states of the queue count toward the share of `user`.
         """
-        added_bytes = _size_bytes(session, state) - _size_bytes(
-            session, self.states.get(session, b"")
+        added_bytes = _size_bytes(session_id, state) - _size_bytes(
+            session_id, self.states.get(session_id, b"")
         )
         if len(state) > STATE_BYTES_MAX:
             error_message = f"the session's state has {len(state):,} bytes"
@@ -104,9 +107,9 @@ class StoredSessions:
         self._user = user
         self._size_bytes = self._size_bytes + added_bytes
         self._budget.set_usage(self._queue, user, self._size_bytes)
-        self.states[session] = self._changed_states[session] = state
+        self.states[session_id] = self._changed_states[session_id] = state
         if not state:
-            del self.states[session]
+            del self.states[session_id]
 
     def add_changes(self, change: QueueChange) -> None:
         """Write the locks and states that changed since the last call into the queue's next commit."""
@@ -120,5 +123,5 @@ class StoredSessions:
             self._changed_states = {}
 
 
-def _size_bytes(session: str, state: bytes) -> int:
-    return STATE_OVERHEAD_BYTES + len(session.encode()) + len(state) if state else 0
+def _size_bytes(session_id: str, state: bytes) -> int:
+    return STATE_OVERHEAD_BYTES + len(session_id.encode()) + len(state) if state else 0

@@ -1,10 +1,12 @@
-"""Keeps the acknowledgements of transactions until the queue learns their outcomes (ADR 74).
+"""Keeps the acknowledgements made in transactions until the queue learns their outcomes (ADR 74).
 
-A *staged* message has a lease that never ends, so no worker gets it. A commit closes it, and an abort
-returns it to the queue. The pending entries of a stream have such leases already, and keep them.
+A message that an open transaction has acknowledged is *staged*. It has a lease that never ends, so
+no worker gets it. A commit removes it from the queue, and an abort requeues it. The pending entries
+of a Redis stream have such leases already, and keep them.
 
-Invariant: at most one transaction commits the acknowledgement of a message. It need not have the
-newest lease, because a failure may have sent the message out again while its first worker went on.
+Invariant: at most one transaction commits the acknowledgement of a message. That transaction need
+not hold the newest lease, because a failure may have redelivered the message while its first worker
+was still processing it.
 """
 
 from __future__ import annotations
@@ -39,7 +41,7 @@ class StagedAcknowledgements:
         self._changed: dict[int, bytes] = {}
 
     def stage(
-        self, producer_id: int, staged_acks: Staged, ids: Sequence[range], now: ClockReading
+        self, producer_id: int, staged_acks: Staged, id_ranges: Sequence[range], now: ClockReading
     ) -> None:
         """Record that a transaction acknowledges these messages, and keep them from other workers.
 
@@ -53,20 +55,21 @@ class StagedAcknowledgements:
         self.apply_outcome(producer_id, staged_acks.serial, now, commit=False)
         open_messages = self._queue.open_messages
         if not self._queue.head.HasField("group"):
-            self._check_still_unsettled(ids)
-            for row in self._open_rows(ids):
-                old_delivery = open_messages.delivery_of(row)
-                history = (
+            self._check_still_unsettled(id_ranges)
+            for range_id in self._unfinished_range_ids(id_ranges):
+                old_delivery = open_messages.delivery_of(range_id)
+                attempts_lease_and_first_time = (
                     max(1, old_delivery.attempts),
                     old_delivery.lease,
                     old_delivery.first_at_ms or now.wall_ms,
                 )
                 open_messages.set_delivery(
-                    row, DeliveryState(LEASED, *history, holder=IN_TRANSACTION)
+                    range_id,
+                    DeliveryState(LEASED, *attempts_lease_and_first_time, holder=IN_TRANSACTION),
                 )
-                open_messages.stream_leases.pop(row, None)
+                open_messages.stream_leases.pop(range_id, None)
         staged_acks.bounds.extend(
-            bound for id_range in ids for bound in (id_range.start, id_range.stop)
+            bound for id_range in id_ranges for bound in (id_range.start, id_range.stop)
         )
         self.by_producer[producer_id] = staged_acks
         self._changed[producer_id] = staged_acks.SerializeToString()
@@ -88,14 +91,16 @@ class StagedAcknowledgements:
             for id_ in id_range
         }
 
-    def _check_still_unsettled(self, ids: Sequence[range]) -> None:
+    def _check_still_unsettled(self, id_ranges: Sequence[range]) -> None:
         queue = self._queue
-        for _, _, row in [
-            isolated_row for id_range in ids for isolated_row in queue.isolate_rows(id_range)
+        for _, _, range_id in [
+            isolated_range
+            for id_range in id_ranges
+            for isolated_range in queue.isolate_message_ranges(id_range)
         ]:
             if (
-                row is None
-                or (delivery := queue.open_messages.delivery_of(row)).phase >= DEAD
+                range_id is None
+                or (delivery := queue.open_messages.delivery_of(range_id)).phase >= DEAD
                 or delivery.holder
             ):
                 raise StreamlogError(
@@ -105,7 +110,7 @@ class StagedAcknowledgements:
                 )
 
     def apply_outcome(
-        self, producer_id: int, serial: int, now: ClockReading, *, commit: bool
+        self, producer_id: int, transaction_serial: int, now: ClockReading, *, commit: bool
     ) -> None:
         """Remove the messages that a transaction acknowledged if it committed, or else requeue them.
 
@@ -114,7 +119,7 @@ class StagedAcknowledgements:
         """
         if (staged_acks := self.by_producer.get(producer_id)) is None:
             return
-        outcome = staged_outcome(staged_acks.serial, serial, commit=commit)
+        outcome = staged_outcome(staged_acks.serial, transaction_serial, commit=commit)
         if outcome is StagedOutcome.PENDING:
             return
         queue = self._queue
@@ -122,19 +127,21 @@ class StagedAcknowledgements:
         bounds = staged_acks.bounds
         del self.by_producer[producer_id]
         self._changed[producer_id] = b""
-        for row in self._open_rows(map(range, bounds[::2], bounds[1::2])):
+        for range_id in self._unfinished_range_ids(map(range, bounds[::2], bounds[1::2])):
             if outcome is StagedOutcome.COMMITTED:
-                queue.total_increments["acknowledged"] += queue.drop_rows([row])
-            elif (delivery := open_messages.delivery_of(row)).holder == IN_TRANSACTION:
-                open_messages.set_delivery(row, delivery._replace(phase=DELAYED, holder=0))
-                open_messages.set_timer(row, now.monotonic_ms)
+                queue.uncommitted_counter_deltas["acknowledged"] += queue.drop_message_ranges(
+                    [range_id]
+                )
+            elif (delivery := open_messages.delivery_of(range_id)).holder == IN_TRANSACTION:
+                open_messages.set_delivery(range_id, delivery._replace(phase=DELAYED, holder=0))
+                open_messages.set_timer(range_id, now.monotonic_ms)
 
-    def _open_rows(self, ids: Iterable[range]) -> Iterator[int]:
+    def _unfinished_range_ids(self, id_ranges: Iterable[range]) -> Iterator[int]:
         return (
-            row
-            for id_range in ids
-            for _, _, row in self._queue.isolate_rows(id_range)
-            if row is not None
+            range_id
+            for id_range in id_ranges
+            for _, _, range_id in self._queue.isolate_message_ranges(id_range)
+            if range_id is not None
         )
 
     def add_changes(self, change: QueueChange) -> None:

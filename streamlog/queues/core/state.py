@@ -1,9 +1,10 @@
-"""The replicated state of queues, and the state machine that maintains it.
+"""Defines the replicated state of queues, and the state machine that maintains it.
 
 The state machine only admits new queues and checks that each change follows the previous revision.
-The dispatcher makes all other decisions.
+`QueueDispatcher` makes all other decisions.
 
-Invariant: each record below its cursor is an open message, postponed, or finished.
+Invariant: each record below a queue's read position is an unfinished message in the state, a
+postponed message, or finished.
 Invariant: a state, including the protobuf messages in it, is immutable.
 """
 
@@ -36,15 +37,19 @@ LEASED: Final = 1
 DELAYED: Final = 2
 DEAD: Final = 3
 SENDING: Final = 4
-"""The phase of a dead message that is part of the queue's current fenced append."""
+"""The phase of a message in the batch that the queue is now appending to its dead-letter topic."""
 
-EARLY_LEASE: Final = 1
-"""The lease number of every lease that a reservation allowed before its commit.
+PRECOMMIT_LEASE_NUMBER: Final = 1
+"""The lease number of every lease that was granted under a reservation, before its own commit.
 
-Other leases have the number of their revision. Revision 1 creates a queue, and leases nothing.
+Any other lease is numbered by the revision of the queue's state that commits it. The two cannot
+collide, because revision 1 creates a queue and leases nothing.
 """
 IN_TRANSACTION: Final = 1 << 62
-"""The holder of a message that an unfinished transaction has acknowledged (`core.staging`)."""
+"""The value of `DeliveryState.holder` for a message that an open transaction has acknowledged.
+
+See `core.staging`.
+"""
 
 
 def partition_map_key(partition: PartitionId) -> str:
@@ -113,14 +118,17 @@ class DeliveryState(NamedTuple):
     phase: int = READY
     attempts: int = 0
     lease: int = 0
-    """The revision that granted the newest lease, or EARLY_LEASE."""
+    """The number that identifies the newest lease: the queue revision that granted it, or PRECOMMIT_LEASE_NUMBER."""
     first_at_ms: int = 0
     until_ms: int = 0
     """End of the lease or delay by the wall clock."""
     duration_ms: int = 0
     error: str = ""
     holder: int = 0
-    """The id of the holder for which the message is pending (`core.pending`), IN_TRANSACTION or 0."""
+    """The id of the Redis consumer for which the message is a pending entry (`core.pending`), or 0.
+
+    It is IN_TRANSACTION if an open transaction has acknowledged the message.
+    """
 
 
 class StreamConsumer(NamedTuple):
@@ -222,7 +230,7 @@ class QueueState:
 
 
 QueueStates = Mapping[str, QueueState]
-_BLANK: Final = QueueState(b"", b"", {}, {}, {})
+_EMPTY_QUEUE_STATE: Final = QueueState(b"", b"", {}, {}, {})
 
 
 class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
@@ -260,7 +268,7 @@ class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
         if record.deleted:
             new_state.pop(name, None)
         else:
-            new_state[name] = _apply_change(state.get(name, _BLANK), record)
+            new_state[name] = _apply_change(state.get(name, _EMPTY_QUEUE_STATE), record)
         return new_state
 
     def encode(self, record: QueueChange) -> bytes:
@@ -274,23 +282,23 @@ class QueueMachine(StateMachine[QueueStates, QueueChange, QueueChange]):
 
     def restore(self, data: bytes) -> QueueStates:
         queues = QueuesSnapshot.FromString(data).queues
-        return {queue.head.name: _apply_change(_BLANK, queue) for queue in queues}
+        return {queue.head.name: _apply_change(_EMPTY_QUEUE_STATE, queue) for queue in queues}
 
 
 def build_change(
     head: QueueHead,
     cursors: Cursors,
-    opened_rows: Mapping[int, MessageRange],
+    opened_ranges: Mapping[int, MessageRange],
     deliveries: Mapping[int, DeliveryState],
 ) -> QueueChange:
     """Build the `QueueChange` record that stores these read positions, messages and delivery states."""
     return QueueChange(
         head=head,
         cursors=[
-            {"topic_id": topic_id, "partition": number, "offsets": offsets}
-            for (topic_id, number), offsets in sorted(cursors.items())
+            {"topic_id": topic_id, "partition": partition_number, "offsets": offsets}
+            for (topic_id, partition_number), offsets in sorted(cursors.items())
         ],
-        opened=_to_columns(MessageRange, opened_rows),
+        opened=_to_columns(MessageRange, opened_ranges),
         deliveries=_to_columns(DeliveryState, deliveries),
     )
 
@@ -315,15 +323,17 @@ def add_resolved_dead_letters(
     change: QueueChange, resolved_by_partition: Mapping[PartitionId, ResolvedOffsets]
 ) -> None:
     """Add the offsets of the redriven or purged dead letters to a `QueueChange`."""
-    for (topic_id, number), resolved_offsets in sorted(resolved_by_partition.items()):
-        change.resolved.add(topic_id=topic_id, partition=number, **resolved_offsets._asdict())
+    for (topic_id, partition_number), resolved_offsets in sorted(resolved_by_partition.items()):
+        change.resolved.add(
+            topic_id=topic_id, partition=partition_number, **resolved_offsets._asdict()
+        )
 
 
 def add_stream_consumers(
-    change: QueueChange, holders: Mapping[bytes, StreamConsumer | None]
+    change: QueueChange, consumers_by_name: Mapping[bytes, StreamConsumer | None]
 ) -> None:
     """Add the consumers of a Redis consumer group to a `QueueChange`. None marks a deleted consumer."""
-    for name, consumer in sorted(holders.items()):
+    for name, consumer in sorted(consumers_by_name.items()):
         change.holders.add(name=name, **(consumer._asdict() if consumer else {"deleted": True}))
 
 
@@ -355,13 +365,13 @@ def _apply_change(old_state: QueueState, change: QueueChange) -> QueueState:
     for id_ in change.closed:
         messages.pop(id_, None)
         deliveries.pop(id_, None)
-    head = change.head.SerializeToString(deterministic=True)
+    head_data = change.head.SerializeToString(deterministic=True)
     definition = old_state.definition_data
     owner = old_state.owner
     if change.HasField("definition"):
         definition = change.definition.SerializeToString(deterministic=True)
         # The state gets a copy, because a part of a protobuf message keeps all of it in memory.
-        owner = deepcopy(change.owner) if change.HasField("owner") else _BLANK.owner
+        owner = deepcopy(change.owner) if change.HasField("owner") else _EMPTY_QUEUE_STATE.owner
     resolved_by_partition = dict(old_state.resolved)
     for resolved_entry in change.resolved:
         resolved_by_partition[resolved_entry.topic_id, resolved_entry.partition] = ResolvedOffsets(
@@ -369,21 +379,26 @@ def _apply_change(old_state: QueueState, change: QueueChange) -> QueueState:
         )
         if not resolved_entry.bounds:
             del resolved_by_partition[resolved_entry.topic_id, resolved_entry.partition]
-    holders = _updated_stream_consumers(old_state, change) if change.holders else old_state.holders
+    stream_consumers = (
+        _updated_stream_consumers(old_state, change) if change.holders else old_state.holders
+    )
     session_locks = _apply_map_changes(old_state.session_locks, change.session_locks)
     session_states = _apply_map_changes(old_state.session_states, change.session_states)
     staged_acks = (
         _apply_map_changes(old_state.staged, change.staged) if change.staged else old_state.staged
     )
-    rows = messages or {}, deliveries or {}  # A dict that was emptied keeps its former size.
+    messages_and_deliveries = (
+        messages or {},
+        deliveries or {},
+    )  # A dict that was emptied keeps its former size.
     return QueueState(
-        head,
+        head_data,
         definition,
         cursors,
-        *rows,
+        *messages_and_deliveries,
         resolved_by_partition,
         owner,
-        holders,
+        stream_consumers,
         session_locks,
         session_states,
         postponed_ranges,
@@ -422,14 +437,14 @@ def _apply_map_changes(
 def _updated_stream_consumers(
     old_state: QueueState, change: QueueChange
 ) -> dict[bytes, StreamConsumer]:
-    holders = dict(old_state.holders)
+    consumers_by_name = dict(old_state.holders)
     for consumer in change.holders:
-        holders[consumer.name] = StreamConsumer(
+        consumers_by_name[consumer.name] = StreamConsumer(
             consumer.id, consumer.seen_at_ms, consumer.active_at_ms
         )
         if consumer.deleted:
-            del holders[consumer.name]
-    return holders
+            del consumers_by_name[consumer.name]
+    return consumers_by_name
 
 
 def _to_columns(row_type: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
@@ -441,9 +456,9 @@ def _to_columns(row_type: type[Row], rows: Mapping[int, Row]) -> dict[str, Any]:
     return {**columns, "id": tuple(rows)}
 
 
-def _from_columns(kind: type[Row], columns: Any) -> Iterator[tuple[int, Row]]:
+def _from_columns(row_type: type[Row], columns: Any) -> Iterator[tuple[int, Row]]:
     if not columns.id:
         return iter(())
     zeros = [0] * len(columns.id)
-    rows = zip(*[getattr(columns, name)[:] or zeros for name in kind._fields], strict=True)
-    return zip(columns.id, map(kind._make, rows), strict=True)
+    rows = zip(*[getattr(columns, name)[:] or zeros for name in row_type._fields], strict=True)
+    return zip(columns.id, map(row_type._make, rows), strict=True)

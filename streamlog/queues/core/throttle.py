@@ -26,7 +26,10 @@ class DeliveryThrottle:
         rate = config.deliveries_per_second
         self._delivery_interval_ms = 0.0 if rate == UNLIMITED else 1_000 / rate
         self._recent_outcomes: OrderedDict[int, bool] = OrderedDict()
-        """The last outcome per message. A message that fails repeatedly counts only once."""
+        """Whether each recent message's last delivery failed, by message id, for the circuit breaker.
+
+        A message that fails repeatedly counts only once.
+        """
         self._recent_failure_count = 0
         self.breaker_open_until_ms = -inf
         self.next_delivery_ms = inf if config.paused else -inf

@@ -52,7 +52,7 @@ class ScheduleSenders:
         (sender.changed if sender else self._sender_missing).set()
 
     def wake_all(self) -> None:
-        """Make every sender check its owners' permissions again."""
+        """Wake each topic's sender of scheduled messages, so that it checks their owners' permissions again."""
         for sender in self.running.values():
             sender.changed.set()
 
@@ -113,14 +113,14 @@ class ScheduleCoordinator(
         return self._clock.wall_ms()
 
     def create_leader_state(self) -> ScheduleSenders:
-        make = partial(
+        make_sender = partial(
             ScheduleSender,
             execute=self.execute,
             topic_access=self._topic_access,
             now_ms=self.now_ms,
             caught_up=self._metadata_caught_up,
         )
-        return ScheduleSenders(lambda: self.state, make)
+        return ScheduleSenders(lambda: self.state, make_sender)
 
     def update_leader_state(
         self, senders: ScheduleSenders, records: Sequence[ScheduleChange], state: ScheduleStates

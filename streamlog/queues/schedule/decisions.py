@@ -1,4 +1,7 @@
-"""Decides how a call or the passing of time changes a schedule. Each decision is safe to repeat."""
+"""Decides how a call or the passing of time changes a topic's scheduled messages.
+
+Each decision is safe to repeat.
+"""
 
 from __future__ import annotations
 
@@ -35,7 +38,7 @@ users.
 ID_RETENTION_MS: Final = 300_000
 """How long the id of a sent or cancelled message is remembered."""
 STEP_ENTRIES: Final = 250
-"""The most messages that one change sends or forgets."""
+"""The most scheduled messages that one committed change sends, or whose ids it forgets."""
 ROUND_BYTES_MAX: Final = 512 << 10
 
 ScheduleDecision = CommandDecision[ScheduleChange]
@@ -112,11 +115,13 @@ def _usage_by_user(state: ScheduleStates) -> dict[str, ScheduleUsage]:
     return usage_by_user
 
 
-def _schedule_full_error(count: int, used_bytes: int, share: str) -> StreamlogError:
+def _schedule_full_error(
+    pending_count: int, used_bytes: int, user_share_text: str
+) -> StreamlogError:
     return StreamlogError(
         Reason.SCHEDULE_FULL,
-        f"the topic's coordinator holds {count:,} scheduled messages of {used_bytes:,} bytes, and"
-        f" takes {PENDING_MAX:,} or {PENDING_BYTES_MAX:,} bytes{share}; cancel some, or wait until"
+        f"the topic's coordinator holds {pending_count:,} scheduled messages of {used_bytes:,} bytes, and"
+        f" takes {PENDING_MAX:,} or {PENDING_BYTES_MAX:,} bytes{user_share_text}; cancel some, or wait until"
         " they are due",
     )
 
@@ -205,8 +210,8 @@ def entries_that_fit(
     entries: Iterable[ScheduledMessageEntry], room_bytes: int
 ) -> Iterator[ScheduledMessageEntry]:
     """Yield the first entry, and as many more as fit into `room_bytes`."""
-    for number, entry in enumerate(entries):
-        if (room_bytes := room_bytes - len(entry.stored)) < 0 and number:
+    for index, entry in enumerate(entries):
+        if (room_bytes := room_bytes - len(entry.stored)) < 0 and index:
             return
         yield entry
 

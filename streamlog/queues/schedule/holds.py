@@ -30,9 +30,9 @@ class DueOwners(NamedTuple):
 
     allowed: list[bytes]
     held: dict[bytes, str]
-    """The reason for each owner whose messages are held."""
+    """Why each owner's due messages are held back, which is a missing permission, by serialized owner."""
     next_ms: float
-    """When the first message of any other owner is due, or infinity."""
+    """The earliest due time among the owners who have no due message yet, or infinity."""
 
     def problem(self) -> str:
         """Return a sentence that says why due messages are held back, or "" if none are."""
@@ -52,7 +52,7 @@ def held_reason(view: ClusterView, topic: Topic, owner: bytes) -> str:
 def find_due_owners(
     view: ClusterView, topic: Topic, schedule: TopicSchedule, now_ms: int
 ) -> DueOwners:
-    """Check the permission of each owner who has a due message."""
+    """Return the owners of a topic's due scheduled messages, split by whether they may write to it."""
     next_ms = next((entry.time_ms for entry in schedule.pending), inf)
     if next_ms >= now_ms:
         return DueOwners([], {}, next_ms)

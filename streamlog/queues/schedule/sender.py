@@ -1,4 +1,4 @@
-"""Produces the due messages of one topic, a round at a time, and forgets their ids later."""
+"""Appends one topic's scheduled messages in batches when they are due, and later forgets their ids."""
 
 from __future__ import annotations
 
@@ -26,12 +26,13 @@ RETRY_S: Final = 0.1
 SLEEP_MS_MAX: Final = 5_000
 """The longest sleep, so that the sender notices a changed clock or a deleted topic."""
 FORGET_DELAY_MS: Final = 1_000
-"""An extra delay before ids are forgotten, so that one change forgets many."""
+"""An extra delay before sent or cancelled messages' ids are forgotten, so that one commit covers many."""
 CLOCK_JUMP_MS: Final = 1_000
 """The wall clock has jumped if it gains more than this on the monotonic clock."""
-JUMP_HOLD_FRACTION: Final = 0.2
-"""The fraction of ID_RETENTION_MS for which no id is forgotten after a jump. That is twice as long as
-clients retry by default.
+ID_RETENTION_FRACTION_AFTER_CLOCK_JUMP: Final = 0.2
+"""The fraction of ID_RETENTION_MS for which no message id is forgotten after the wall clock jumps.
+
+That is twice as long as clients retry by default.
 """
 
 
@@ -58,14 +59,17 @@ class ScheduleSender:
         self._fenced_append = Outbox()
         self._fenced_append_is_used = True
         self._stored_partitions: dict[int, None] = {}
-        """The partitions that have stored their batch of the round."""
+        """The partitions that have stored their part of the batch of due messages that is being sent."""
         self._tried_partitions: dict[int, None] = {}
-        """Partitions to which this sender may have written a batch of the round."""
+        """The partitions to which this sender may have written their part of the batch of due messages."""
         self._withdrawn_ids: dict[str, None] = {}
-        """Ids that are being taken out of the round. The change may commit even if its call fails,
-        so these must not be sent in this round, whatever permission returns."""
+        """The ids of the messages that are being taken out of the current batch for lack of a permission.
+
+        The withdrawal may commit even if its call fails. These messages must therefore not be sent in this
+        batch, even if the permission is granted again.
+        """
         self._logged_holds: dict[bytes, str] = {}
-        """The holds that were logged."""
+        """The last logged reason why each owner's due messages are held back, by serialized owner."""
         self._wall_clock_offset_ms = self._keep_ids_until_ms = -inf
         self.changed = asyncio.Event()
         self.problem = ""
@@ -90,12 +94,12 @@ class ScheduleSender:
         """
         topic_id = self._topic_id
         now_ms = self._now_ms()
-        ended_ms = next((entry.time_ms for entry in schedule.ended), inf)
-        forget_ms = ended_ms + decisions.ID_RETENTION_MS + FORGET_DELAY_MS
-        forget_ms = max(forget_ms, now_ms + self._remaining_id_hold_ms(now_ms))
+        oldest_ended_at_ms = next((entry.time_ms for entry in schedule.ended), inf)
+        forget_ids_at_ms = oldest_ended_at_ms + decisions.ID_RETENTION_MS + FORGET_DELAY_MS
+        forget_ids_at_ms = max(forget_ids_at_ms, now_ms + self._remaining_id_hold_ms(now_ms))
         if self._topic_access.is_deleted(topic_id):
             await self._execute_command(partial(decisions.drop_schedule, topic_id))
-        elif forget_ms < now_ms:
+        elif forget_ids_at_ms < now_ms:
             await self._execute_command(partial(decisions.forget_old_ids, topic_id, now_ms))
         elif schedule.round is not None:
             await self._send_round(schedule, schedule.round, now_ms)
@@ -122,7 +126,7 @@ class ScheduleSender:
             await self._execute_command(begin_command)
         else:
             self.problem = ""
-            sleep_ms = min(min(due_owners.next_ms, forget_ms) + 1 - now_ms, SLEEP_MS_MAX)
+            sleep_ms = min(min(due_owners.next_ms, forget_ids_at_ms) + 1 - now_ms, SLEEP_MS_MAX)
             with suppress(TimeoutError):
                 async with asyncio.timeout(sleep_ms / 1_000):
                     await self.changed.wait()
@@ -150,19 +154,21 @@ class ScheduleSender:
         sender cannot rule out such a jump.
         """
         monotonic_ms = asyncio.get_running_loop().time() * 1_000
-        before_ms = self._wall_clock_offset_ms
+        previous_offset_ms = self._wall_clock_offset_ms
         self._wall_clock_offset_ms = now_ms - monotonic_ms
-        if self._wall_clock_offset_ms > before_ms + CLOCK_JUMP_MS:
-            self._keep_ids_until_ms = monotonic_ms + JUMP_HOLD_FRACTION * decisions.ID_RETENTION_MS
+        if self._wall_clock_offset_ms > previous_offset_ms + CLOCK_JUMP_MS:
+            self._keep_ids_until_ms = (
+                monotonic_ms + ID_RETENTION_FRACTION_AFTER_CLOCK_JUMP * decisions.ID_RETENTION_MS
+            )
         return self._keep_ids_until_ms - monotonic_ms
 
     async def _send_round(
         self, schedule: TopicSchedule, round_: ScheduleRound, now_ms: int
     ) -> None:
         """Append a batch of due messages to the topic's partitions, and commit that they are sent."""
-        batches: dict[int, list[Record]] = {}
+        records_by_partition: dict[int, list[Record]] = {}
         # A round that an earlier coordinator began may be in any partition already.
-        is_own = round_.outbox == self._fenced_append
+        was_begun_by_this_sender = round_.outbox == self._fenced_append
         held_reason = cache(
             partial(holds.held_reason, self._topic_access.view, self._require_topic())
         )
@@ -172,8 +178,12 @@ class ScheduleSender:
             record.timestamp_delta_ms = now_ms
             key = record.key if record.HasField("key") else id_.encode()
             partition = default_partitioner(key) % round_.partition_count
-            batches.setdefault(partition, []).append(record)
-            if is_own and partition not in self._tried_partitions and held_reason(entry.owner):
+            records_by_partition.setdefault(partition, []).append(record)
+            if (
+                was_begun_by_this_sender
+                and partition not in self._tried_partitions
+                and held_reason(entry.owner)
+            ):
                 self._withdrawn_ids[id_] = None
         if withdrawn_ids := [id_ for id_ in round_.ids if id_ in self._withdrawn_ids]:
             await self._execute_command(
@@ -187,7 +197,7 @@ class ScheduleSender:
             is_first_try = partition not in self._tried_partitions
             self._tried_partitions[partition] = None
             try:
-                await self._topic_access.append(fenced_append, batches[partition])
+                await self._topic_access.append(fenced_append, records_by_partition[partition])
             except StreamlogError as error:
                 if (
                     is_first_try and error.reason is Reason.LEADER_NOT_AVAILABLE
@@ -197,7 +207,9 @@ class ScheduleSender:
             self._stored_partitions[partition] = None
 
         appends = (
-            append(partition) for partition in batches if partition not in self._stored_partitions
+            append(partition)
+            for partition in records_by_partition
+            if partition not in self._stored_partitions
         )
         for error in await asyncio.gather(*appends, return_exceptions=True):
             if error is not None:

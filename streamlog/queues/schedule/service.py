@@ -58,8 +58,10 @@ class ScheduleService(CoordinatorForwarder[ScheduleCoordinator]):
     ) -> None:
         super().__init__("scheduled messages", view, calls, coordinators)
         self._topic_access = topic_access
-        for name, method in _METHODS.items():
-            calls.register_with_owner(name, method.request, partial(self._answer_forwarded, method))
+        for method_name, method in _METHODS.items():
+            calls.register_with_owner(
+                method_name, method.request, partial(self._answer_forwarded, method)
+            )
 
     def service(self, handlers: HandlerFactory) -> Service:
         """Return ScheduleService for the listeners."""
@@ -96,17 +98,21 @@ class ScheduleService(CoordinatorForwarder[ScheduleCoordinator]):
             )
         ).total
 
-    async def _forward_call(self, name: str, call: IncomingCall, data: bytes) -> bytes:
-        request: Any = parse(_METHODS[name].request, data)
+    async def _forward_call(self, method_name: str, call: IncomingCall, data: bytes) -> bytes:
+        request: Any = parse(_METHODS[method_name].request, data)
         request.DiscardUnknownFields()
         check_not_internal(request.topic)
-        if name == "ListScheduled" and not await self._coordinators.topic.find_existing():
+        if method_name == "ListScheduled" and not await self._coordinators.topic.find_existing():
             await require_topics(self._view, [request.topic])  # Looking must not create anything.
             return b""
         coordinator_partition = await self._partition_of(request.topic)
         # The owner travels beside the request, which a coordinator of an older release must parse.
         response = await self._call_coordinator(
-            coordinator_partition, name, request, _METHODS[name].response, owner_of(call)
+            coordinator_partition,
+            method_name,
+            request,
+            _METHODS[method_name].response,
+            owner_of(call),
         )
         return response.SerializeToString()
 
@@ -149,13 +155,15 @@ async def _handle_schedule(context: _CallContext, request: pb.ScheduleRequest) -
     record = _checked_record(topic, request)
     full_fingerprint, untraced_fingerprint = _compute_fingerprints(request)
     state = context.topic_access.view.state
-    is_known_to_all = state is not None and state.cluster_version >= VERSION_WITH_TRACED_SCHEDULES
+    can_use_untraced_fingerprint = (
+        state is not None and state.cluster_version >= VERSION_WITH_TRACED_SCHEDULES
+    )
     entry = ScheduleEntry(
         id=request.id,
         time_ms=due_ms,
         state=PENDING,
         record=record,
-        fingerprint=untraced_fingerprint if is_known_to_all else full_fingerprint,
+        fingerprint=untraced_fingerprint if can_use_untraced_fingerprint else full_fingerprint,
         owner=context.caller,
     )
     record_label = f"the scheduled message {request.id!r}"

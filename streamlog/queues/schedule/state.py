@@ -84,14 +84,20 @@ class TopicSchedule(NamedTuple):
 
     by_id: SortedItems[ScheduledMessageEntry]
     pending: SortedItems[ScheduledMessageEntry]
-    """The unsent messages, including the round's. This and `ended` are sorted by BY_TIME."""
+    """The topic's unsent scheduled messages, including those in the batch that is being sent.
+
+    This and `ended` are sorted by BY_TIME.
+    """
     ended: SortedItems[ScheduledMessageEntry]
     pending_bytes: int
     round: ScheduleRound | None
     by_owner: Mapping[bytes, SortedItems[ScheduledMessageEntry]]
-    """`pending`, divided by `ScheduledMessageEntry.owner`, so that a round never has to scan held messages."""
+    """The unsent messages of `pending`, grouped by `ScheduledMessageEntry.owner`.
+
+    Choosing the next batch then never has to scan the messages of owners who lack permission.
+    """
     usage_by_user: Mapping[str, ScheduleUsage]
-    """The usage of the limits, by user name."""
+    """Each user's count and bytes of pending messages, and count of remembered ids, by user name."""
 
     def entry(self, id_: str) -> ScheduledMessageEntry:
         """Return the entry with this id, which must exist."""

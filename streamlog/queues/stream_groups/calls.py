@@ -1,4 +1,4 @@
-"""Sends the requests about consumer groups to their coordinators, and receives them there."""
+"""Sends requests about Redis consumer groups to their queues' coordinators, and receives them there."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ class StreamGroupCalls(CoordinatorForwarder[QueueCoordinator]):
         calls.register("ListStreamGroups", pb.GroupRequest, self._answer_list)
 
     async def call(self, request: pb.GroupRequest, caller: Owner) -> pb.GroupResponse:
-        """Send a request to its group once.
+        """Send a request to the coordinator of the Redis consumer group that it names, without retrying.
 
         Raises StreamlogError, with UNKNOWN_QUEUE for a missing group.
         """

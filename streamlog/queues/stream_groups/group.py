@@ -22,9 +22,12 @@ from streamlog.queues.v1 import stream_groups_pb2 as pb
 from streamlog.queues.workers import QueueWorkers
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
-ANSWERS_KEPT: Final = 64
-"""How many of its last counts a group stores, so that a repeated call gets the same answer."""
-ABANDONED_MS: Final = 3_600_000
+STORED_CALL_RESULTS_MAX: Final = 64
+"""How many results of recent calls, such as XACK's count, a Redis consumer group stores.
+
+A retried call then gets the same result as its first attempt.
+"""
+ABANDONED_ENTRY_IDLE_MS: Final = 3_600_000
 """The queue reports a problem when its first pending entry has been idle for this long."""
 _DELIVERING_VERBS: Final = (pb.GROUP_VERB_TAKE, pb.GROUP_VERB_REREAD, pb.GROUP_VERB_CLAIM)
 
@@ -56,7 +59,10 @@ class RunningStreamGroup:
             pending_entries, topic_access, self._now
         )
         self._latest_attempts: dict[int, pb.GroupRequest] = {}
-        """The newest attempt of each running call. A lost connection may leave an older one."""
+        """The request of the newest attempt of each call in progress, by call id.
+
+        After a lost connection, an older attempt of the same call may still be running.
+        """
 
     def check_definition(self, new_definition: QueueDefinition) -> None:
         """Raise INVALID_REQUEST if a new definition would break the queue's role as a consumer group.
@@ -81,14 +87,14 @@ class RunningStreamGroup:
 
         Such an entry is never delivered again unless another Redis consumer claims it.
         """
-        for id_ in self.pending.lowest_and_highest()[:1]:
-            delivery = self.pending.delivery(id_)
-            if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_MS:
-                name = self.pending.consumer_names[delivery.holder].decode(
+        for entry_id in self.pending.lowest_and_highest()[:1]:
+            delivery = self.pending.delivery(entry_id)
+            if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_ENTRY_IDLE_MS:
+                consumer_name = self.pending.consumer_names[delivery.holder].decode(
                     errors="backslashreplace"
                 )
                 yield (
-                    f"the Redis consumer {name!r} has not acknowledged entry {id_[0]}-{id_[1]} for"
+                    f"the Redis consumer {consumer_name!r} has not acknowledged entry {entry_id[0]}-{entry_id[1]} for"
                     f" {format_duration(idle_ms)}, so another should claim it with XAUTOCLAIM"
                 )
 
@@ -105,10 +111,10 @@ class RunningStreamGroup:
             if self._latest_attempts.get(request.call_id) is request:
                 del self._latest_attempts[request.call_id]
             self._commits.wake()
-        commits = self._dispatcher.open_messages.has_changes or self.pending.must_commit
-        await self._commits.wait_for_commit(0 if commits else self._dispatcher.head.revision)
+        needs_commit = self._dispatcher.open_messages.has_changes or self.pending.must_commit
+        await self._commits.wait_for_commit(0 if needs_commit else self._dispatcher.head.revision)
         self._commits.check_running()
-        return response, commits
+        return response, needs_commit
 
     async def _apply_request(self, request: pb.GroupRequest) -> pb.GroupResponse:
         if request.verb in _DELIVERING_VERBS:
@@ -125,7 +131,10 @@ class RunningStreamGroup:
         if count := self._apply_change(request):
             group.answered_calls.append(request.call_id)
             group.answers.append(count)
-            del group.answered_calls[:-ANSWERS_KEPT], group.answers[:-ANSWERS_KEPT]
+            del (
+                group.answered_calls[:-STORED_CALL_RESULTS_MAX],
+                group.answers[:-STORED_CALL_RESULTS_MAX],
+            )
             self.pending.must_commit = True
         return pb.GroupResponse(count=count)
 
@@ -176,10 +185,10 @@ class RunningStreamGroup:
                 return 1
         raise StreamlogError(Reason.INVALID_REQUEST, f"the verb {request.verb} is not known")
 
-    def set_start_id(self, id_: tuple[int, int]) -> None:
+    def set_start_id(self, entry_id: tuple[int, int]) -> None:
         """Record that the group, whose position was reset, delivers only the entries after this id."""
-        self._dispatcher.head.group.after.CopyFrom(id_to_proto(id_))
-        self._dispatcher.head.group.last_delivered.CopyFrom(id_to_proto(id_))
+        self._dispatcher.head.group.after.CopyFrom(id_to_proto(entry_id))
+        self._dispatcher.head.group.last_delivered.CopyFrom(id_to_proto(entry_id))
 
     async def _readable_offsets(self) -> range:
         """Return the stream's readable offsets, which reflect every answered append and trim."""

@@ -25,7 +25,7 @@ from streamlog.queues.topic_access import TopicAccess
 from streamlog.queues.v1.stream_groups_pb2 import GroupRequest, GroupResponse
 from streamlog.queues.workers import QueueWorkers
 
-TURN_MS: Final = 50
+WOKEN_CONSUMER_HEAD_START_MS: Final = 50
 """How long a woken consumer has to take the new entries before the next one is woken."""
 
 
@@ -64,7 +64,10 @@ class NewEntryDelivery:
         self.waiting_count = 0
 
     async def wait_for_entries(self, user: str) -> None:
-        """Wait until it is this caller's turn, and `take` would return entries or an error."""
+        """Block a Redis consumer until the group has new entries, and the consumers before it had their turn.
+
+        Raises StreamlogError if the group cannot deliver, for example because its queue is suspended.
+        """
         self.waiting_count += 1
         try:
             with self._workers.attach_receiver(_Waiter(), user, self.notify):
@@ -73,7 +76,9 @@ class NewEntryDelivery:
                         with suppress(TimeoutError):
                             async with asyncio.timeout(left_ms / 1_000 if left_ms < inf else None):
                                 await self._changed.wait()
-                    self._turn_ends_ms = self._workers.current_time().monotonic_ms + TURN_MS
+                    self._turn_ends_ms = (
+                        self._workers.current_time().monotonic_ms + WOKEN_CONSUMER_HEAD_START_MS
+                    )
         finally:
             self.waiting_count -= 1
 
@@ -107,8 +112,8 @@ class NewEntryDelivery:
         """Return the ids of the entries that earlier attempts of this call gave to the consumer."""
         pending_entries = self._pending_entries
         ids = (
-            pending_entries.ids(holder.id)
-            if (holder := pending_entries.holders.get(request.holder))
+            pending_entries.ids(consumer.id)
+            if (consumer := pending_entries.holders.get(request.holder))
             else ()
         )
         return [
@@ -130,8 +135,8 @@ class NewEntryDelivery:
             records_per_range = await self._topic_access.read_records(
                 list(map(self._pending_entries.message, ids))
             )
-            for id_, record_runs in zip(ids, records_per_range, strict=True):
-                page.add(id_, record_runs[0].records[0] if record_runs else None)
+            for entry_id, record_runs in zip(ids, records_per_range, strict=True):
+                page.add(entry_id, record_runs[0].records[0] if record_runs else None)
         while page.room and queue.next_delivery_ms <= self._workers.current_time().monotonic_ms:
             if queue.open_messages.has_deliverable():
                 await self._take_from_first_range(request, readable_offsets, page, check_current)
@@ -157,13 +162,15 @@ class NewEntryDelivery:
     ) -> None:
         queue = self._dispatcher
         open_messages = self._dispatcher.open_messages
-        first_message_id, length = next(open_messages.deliverable_row_lengths())
-        row = open_messages.messages[first_message_id]
-        length = min(length, page.room_for(row.size_bytes))
-        (record_runs,) = await self._topic_access.read_records([row.subrange(0, length)])
+        first_message_id, entry_count = next(open_messages.deliverable_range_lengths())
+        message_range = open_messages.messages[first_message_id]
+        entry_count = min(entry_count, page.room_for(message_range.size_bytes))
+        (record_runs,) = await self._topic_access.read_records(
+            [message_range.subrange(0, entry_count)]
+        )
         check_current()
         if (
-            open_messages.messages.get(first_message_id) is not row
+            open_messages.messages.get(first_message_id) is not message_range
             or first_message_id not in open_messages.by_phase[READY]
         ):
             return  # Another consumer was faster.
@@ -172,30 +179,32 @@ class NewEntryDelivery:
         group = queue.head.group
         start_after_id = id_from_proto(group.after)
         last_delivered_id = id_from_proto(group.last_delivered)
-        holder_id = 0
+        consumer_id = 0
         if request.fixed_time_ms not in (
             0,
             start_after_id[0],
         ):  # No entry could ever reach that time.
             start_after_id = 0, 0
-        length = queue.throttle.allowed_now(length, now.monotonic_ms)
-        for index in range(length):
+        entry_count = queue.throttle.allowed_now(entry_count, now.monotonic_ms)
+        for index in range(entry_count):
             record, timestamp_ms = records_by_index.get(index, (None, 0))
-            id_ = request.fixed_time_ms or max(1, timestamp_ms), row.offset + index
-            is_deleted = record is None or id_[1] < readable_offsets.start
-            if is_deleted or id_ <= start_after_id:
+            entry_id = request.fixed_time_ms or max(1, timestamp_ms), message_range.offset + index
+            is_deleted = record is None or entry_id[1] < readable_offsets.start
+            if is_deleted or entry_id <= start_after_id:
                 dropped_count = queue.drop_messages(
                     range(first_message_id + index, first_message_id + index + 1)
                 )
-                queue.total_increments["deleted" if is_deleted else "filtered"] += dropped_count
+                queue.uncommitted_counter_deltas["deleted" if is_deleted else "filtered"] += (
+                    dropped_count
+                )
                 continue
-            holder_id = holder_id or self._pending_entries.touch_consumer(
+            consumer_id = consumer_id or self._pending_entries.touch_consumer(
                 request.holder, now.wall_ms, is_active=True
             )
             self._pending_entries.add(
-                first_message_id + index, id_[0], holder_id, request.call_id, now.wall_ms
+                first_message_id + index, entry_id[0], consumer_id, request.call_id, now.wall_ms
             )
-            page.add(id_, record)
-            last_delivered_id = max(last_delivered_id, id_)
+            page.add(entry_id, record)
+            last_delivered_id = max(last_delivered_id, entry_id)
         group.last_delivered.CopyFrom(id_to_proto(last_delivered_id))
-        queue.throttle.charge_deliveries(length, now.monotonic_ms)
+        queue.throttle.charge_deliveries(entry_count, now.monotonic_ms)

@@ -1,4 +1,4 @@
-"""Builds a response with entries, within the limits of one call."""
+"""Builds one size-limited page of stream entries for the response to a Redis consumer group's call."""
 
 from __future__ import annotations
 
@@ -18,9 +18,9 @@ def id_from_proto(stream_id: StreamId) -> PendingId:
     return stream_id.time_ms, stream_id.offset
 
 
-def id_to_proto(id_: PendingId) -> StreamId:
+def id_to_proto(entry_id: PendingId) -> StreamId:
     """Convert a stream id to the protobuf form that is sent and stored."""
-    return StreamId(time_ms=id_[0], offset=id_[1])
+    return StreamId(time_ms=entry_id[0], offset=entry_id[1])
 
 
 class EntryPage:
@@ -41,10 +41,10 @@ class EntryPage:
         self._consume_room(0 if record is None else record.ByteSize())
         return self.response.entries.add(id=id_to_proto(id_), record=record)
 
-    def add_deleted(self, id_: PendingId) -> None:
+    def add_deleted(self, entry_id: PendingId) -> None:
         """Report that an entry's record no longer exists."""
         self._consume_room(0)
-        self.response.deleted.append(id_to_proto(id_))
+        self.response.deleted.append(id_to_proto(entry_id))
 
     def _consume_room(self, size_bytes: int) -> None:
         self._remaining_count = self._remaining_count - 1

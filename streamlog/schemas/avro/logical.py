@@ -29,57 +29,65 @@ _UNDERLYING_KINDS: Final = {
 }
 
 
-def logical_type(node: AvroType) -> str | None:
+def logical_type(avro_type: AvroType) -> str | None:
     """Return an Avro type's `logicalType`, such as "date", or None if it is missing or invalid."""
-    name = node.properties.get("logicalType")
-    if not isinstance(name, str) or node.kind not in _UNDERLYING_KINDS.get(name, ()):
+    logical_type_name = avro_type.properties.get("logicalType")
+    if not isinstance(logical_type_name, str) or avro_type.kind not in _UNDERLYING_KINDS.get(
+        logical_type_name, ()
+    ):
         return None
-    if name == "decimal":
-        precision = node.properties.get("precision")
-        scale = node.properties.get("scale", 0)
+    if logical_type_name == "decimal":
+        precision = avro_type.properties.get("precision")
+        scale = avro_type.properties.get("scale", 0)
         if type(precision) is not int or type(scale) is not int:
             return None
-        return name if 0 <= scale <= precision and 1 <= precision <= _PRECISION_MAX else None
-    return None if node.kind == "fixed" and node.size != 16 else name
+        return (
+            logical_type_name
+            if 0 <= scale <= precision and 1 <= precision <= _PRECISION_MAX
+            else None
+        )
+    return None if avro_type.kind == "fixed" and avro_type.size != 16 else logical_type_name
 
 
-def decode_logical_value(node: AvroType, name: str, raw_value: Any, *, native: bool) -> Any:
+def decode_logical_value(
+    avro_type: AvroType, logical_type_name: str, raw_value: Any, *, native: bool
+) -> Any:
     """Convert the raw Avro value of a logical type, such as a date's day count, to a Python object.
 
     Without `native`, return the object's text instead. A value out of range is returned unchanged.
     """
     try:
-        value = _python_value(node, name, raw_value)
+        value = _python_value(avro_type, logical_type_name, raw_value)
     except (ValueError, OverflowError):
         return raw_value
     if native:
         return value
     if isinstance(value, datetime | time):
-        digits = "milliseconds" if name.endswith("millis") else "microseconds"
-        return value.isoformat(timespec=digits).replace("+00:00", "Z")
+        timespec = "milliseconds" if logical_type_name.endswith("millis") else "microseconds"
+        return value.isoformat(timespec=timespec).replace("+00:00", "Z")
     return format(value, "f") if isinstance(value, Decimal) else str(value)
 
 
-def _python_value(node: AvroType, name: str, raw_value: Any) -> Any:
-    if name == "decimal":
+def _python_value(avro_type: AvroType, logical_type_name: str, raw_value: Any) -> Any:
+    if logical_type_name == "decimal":
         if len(raw_value) > _PRECISION_MAX:
             raise OverflowError
         unscaled_value = int.from_bytes(raw_value, signed=True)
-        return Decimal(f"{unscaled_value}E-{node.properties.get('scale', 0)}")
-    if name == "uuid":
-        value = UUID(raw_value) if node.kind == "string" else UUID(bytes=raw_value)
-        return value if node.kind == "fixed" or str(value) == raw_value else raw_value
-    if name == "date":
+        return Decimal(f"{unscaled_value}E-{avro_type.properties.get('scale', 0)}")
+    if logical_type_name == "uuid":
+        value = UUID(raw_value) if avro_type.kind == "string" else UUID(bytes=raw_value)
+        return value if avro_type.kind == "fixed" or str(value) == raw_value else raw_value
+    if logical_type_name == "date":
         return _EPOCH.date() + timedelta(days=raw_value)
-    elapsed_time = raw_value * _time_unit_of(name)
-    if name.startswith("time-"):
+    elapsed_time = raw_value * _time_unit_of(logical_type_name)
+    if logical_type_name.startswith("time-"):
         if elapsed_time.days:
             raise OverflowError
         return (_LOCAL_EPOCH + elapsed_time).time()
-    return (_LOCAL_EPOCH if name.startswith("local") else _EPOCH) + elapsed_time
+    return (_LOCAL_EPOCH if logical_type_name.startswith("local") else _EPOCH) + elapsed_time
 
 
-def encode_logical_value(node: AvroType, name: str, value: Any) -> Any:
+def encode_logical_value(avro_type: AvroType, logical_type_name: str, value: Any) -> Any:
     """Convert a date, time, decimal or UUID, or its text, to the raw value that Avro stores for it.
 
     Any other value is returned unchanged, so the raw number of a date or a time is also accepted.
@@ -87,38 +95,40 @@ def encode_logical_value(node: AvroType, name: str, value: Any) -> Any:
     Raises:
         ValueError: The value does not fit. The message says what is expected.
     """
-    if name == "decimal":
+    if logical_type_name == "decimal":
         is_number = isinstance(value, str | int | float | Decimal) and not isinstance(value, bool)
-        return _decimal_bytes(node, value) if is_number else value
-    if name == "uuid":
-        if node.kind == "string":
+        return _decimal_bytes(avro_type, value) if is_number else value
+    if logical_type_name == "uuid":
+        if avro_type.kind == "string":
             return str(value) if isinstance(value, UUID) else value
         return (
             _parse_or_raise(UUID, value, "a UUID").bytes if isinstance(value, str | UUID) else value
         )
     if not isinstance(value, str | date | time):
         return value
-    if name == "date":
+    if logical_type_name == "date":
         day = _parse_or_raise(date.fromisoformat, value, "a date such as 2030-01-31")
         return (day - _EPOCH.date()).days
-    if name.startswith("time-"):
-        clock = _parse_or_raise(time.fromisoformat, value, "a time such as 23:59:00")
-        if clock.tzinfo is not None:
+    if logical_type_name.startswith("time-"):
+        time_of_day = _parse_or_raise(time.fromisoformat, value, "a time such as 23:59:00")
+        if time_of_day.tzinfo is not None:
             raise ValueError("a time without a time zone, such as 23:59:00")
-        moment = datetime.combine(_EPOCH.date(), clock)
-        return (moment - _LOCAL_EPOCH) // _time_unit_of(name)
-    moment = _parse_or_raise(datetime.fromisoformat, value, "a time such as 2030-01-31T23:59:00Z")
-    if name.startswith("local"):
-        if moment.tzinfo is not None:
+        parsed_datetime = datetime.combine(_EPOCH.date(), time_of_day)
+        return (parsed_datetime - _LOCAL_EPOCH) // _time_unit_of(logical_type_name)
+    parsed_datetime = _parse_or_raise(
+        datetime.fromisoformat, value, "a time such as 2030-01-31T23:59:00Z"
+    )
+    if logical_type_name.startswith("local"):
+        if parsed_datetime.tzinfo is not None:
             raise ValueError("a time without a time zone, such as 2030-01-31T23:59:00")
-        return (moment - _LOCAL_EPOCH) // _time_unit_of(name)
-    if moment.tzinfo is None:
+        return (parsed_datetime - _LOCAL_EPOCH) // _time_unit_of(logical_type_name)
+    if parsed_datetime.tzinfo is None:
         raise ValueError("a time with a time zone, such as 2030-01-31T23:59:00Z")
-    return (moment - _EPOCH) // _time_unit_of(name)
+    return (parsed_datetime - _EPOCH) // _time_unit_of(logical_type_name)
 
 
-def _time_unit_of(name: str) -> timedelta:
-    return timedelta(microseconds=1000 if name.endswith("millis") else 1)
+def _time_unit_of(logical_type_name: str) -> timedelta:
+    return timedelta(microseconds=1000 if logical_type_name.endswith("millis") else 1)
 
 
 def _parse_or_raise(parse: Any, value: Any, expected_format: str) -> Any:
@@ -128,9 +138,9 @@ def _parse_or_raise(parse: Any, value: Any, expected_format: str) -> Any:
         raise ValueError(expected_format) from None
 
 
-def _decimal_bytes(node: AvroType, value: str | int | float | Decimal) -> bytes:
-    precision = node.properties["precision"]
-    scale = node.properties.get("scale", 0)
+def _decimal_bytes(avro_type: AvroType, value: str | int | float | Decimal) -> bytes:
+    precision = avro_type.properties["precision"]
+    scale = avro_type.properties.get("scale", 0)
     refusal = ValueError(
         f"a decimal with at most {precision - scale} digits before the point and {scale} after it"
     )
@@ -146,7 +156,9 @@ def _decimal_bytes(node: AvroType, value: str | int | float | Decimal) -> bytes:
         minimum_size_bytes = (
             ~unscaled_value if unscaled_value < 0 else unscaled_value
         ).bit_length() // 8 + 1
-        size_bytes = min(node.size, _PRECISION_MAX) if node.kind == "fixed" else minimum_size_bytes
+        size_bytes = (
+            min(avro_type.size, _PRECISION_MAX) if avro_type.kind == "fixed" else minimum_size_bytes
+        )
         return int(unscaled_value).to_bytes(size_bytes, signed=True)
     except (ArithmeticError, ValueError):
         raise refusal from None

@@ -1,8 +1,8 @@
-"""Decodes Avro's binary encoding within a budget.
+"""Decodes Avro's binary encoding, with limits on the work and the nesting that a payload can cause.
 
 fastavro's reader is not used, because it trusts its input. A payload of a few bytes can announce
-billions of nulls, or nest a recursive record until the stack overflows. It also does not say which
-field is damaged.
+billions of nulls, or nest a recursive record until the stack overflows. That reader also does not
+say which field is damaged.
 """
 
 from __future__ import annotations
@@ -70,8 +70,10 @@ class _Reader:
             return self._read_array_or_map(node, depth + 1)
         else:
             value = self._read_bytes(node.size if kind == "fixed" else self._read_integer(64))
-        if node.properties and (logical := logical_type(node)):
-            value = decode_logical_value(node, logical, value, native=self._returns_python_types)
+        if node.properties and (logical_type_name := logical_type(node)):
+            value = decode_logical_value(
+                node, logical_type_name, value, native=self._returns_python_types
+            )
         return value if self._returns_python_types else to_json_scalar(value)
 
     def _read_record(self, node: AvroType, depth: int) -> dict[str, Any]:
@@ -88,20 +90,22 @@ class _Reader:
     def _read_array_or_map(self, node: AvroType, depth: int) -> list[Any] | dict[str, Any]:
         is_map = node.kind == "map"
         values_by_key: dict[Any, Any] = {}
-        while count := self._read_integer(64):
+        while block_item_count := self._read_integer(64):
             # A negative count is followed by the size of the block, so that readers can skip it.
-            size = self._read_integer(64) if count < 0 else None
-            start = self.position
-            self._spend_budget(abs(count), depth)
-            for _ in range(abs(count)):
+            block_size_bytes = self._read_integer(64) if block_item_count < 0 else None
+            block_start = self.position
+            self._spend_budget(abs(block_item_count), depth)
+            for _ in range(abs(block_item_count)):
                 key = self._read_string() if is_map else len(values_by_key)
                 try:
                     values_by_key[key] = self.read_value(node.children[0], depth)
                 except InvalidPayload as error:
                     error.path.insert(0, key)
                     raise
-            if size is not None and size != self.position - start:
-                raise InvalidPayload(f"has a block whose size is not the stated {size:,} bytes")
+            if block_size_bytes is not None and block_size_bytes != self.position - block_start:
+                raise InvalidPayload(
+                    f"has a block whose size is not the stated {block_size_bytes:,} bytes"
+                )
         return values_by_key if is_map else list(values_by_key.values())
 
     def _spend_budget(self, steps: int, depth: int) -> None:
@@ -127,10 +131,12 @@ class _Reader:
         self.position = position + 1
         return (number >> 1) ^ -(number & 1)
 
-    def _read_index(self, count: int, noun: str) -> int:
+    def _read_index(self, choice_count: int, item_description: str) -> int:
         index = self._read_integer(32)
-        if not 0 <= index < count:
-            raise InvalidPayload(f"selects {noun} {index}, but the schema has only {count}")
+        if not 0 <= index < choice_count:
+            raise InvalidPayload(
+                f"selects {item_description} {index}, but the schema has only {choice_count}"
+            )
         return index
 
     def _read_bytes(self, size: int) -> bytes:

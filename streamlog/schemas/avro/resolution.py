@@ -19,7 +19,7 @@ _PROMOTIONS: Final = {
     "string": ("bytes",),
     "bytes": ("string",),
 }
-"""The other kinds that can read each kind."""
+"""For each Avro type that a writer may use, the other types as which a reader may read it."""
 
 
 class AvroCompatibilityChecker:
@@ -28,9 +28,9 @@ class AvroCompatibilityChecker:
     def __init__(self, comparison: CompatibilityCheckContext) -> None:
         self._comparison = comparison
         self._problems_by_record_pair: dict[tuple[AvroType, AvroType], list[str]] = {}
-        """The problems of each pair of records.
+        """The incompatibilities found for each pair of a reader's and a writer's Avro record type.
 
-        A pair that is still being compared has none, which ends the comparison of recursive types.
+        A pair that is still being compared has an empty list, which ends the comparison of recursive types.
         """
 
     def find_problems(

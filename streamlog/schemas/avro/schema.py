@@ -37,7 +37,7 @@ class AvroSchema(Schema):
     def __init__(self, text: str, references: Mapping[str, Self]) -> None:
         super().__init__(references)
         self._schema_by_type_name: dict[str, AvroSchema] = {}
-        """The schema that defines each named type, which is this one or a reference."""
+        """The schema that defines each named type that comes from a referenced schema, by the type's name."""
         for name, referenced_schema in references.items():
             self._import_referenced_type_names(name, referenced_schema)
         referenced_types = {
@@ -92,24 +92,24 @@ class AvroSchema(Schema):
     def _parse_with_fastavro(self) -> Any:
         # fastavro refuses invalid logical types, which the specification says to ignore.
         # It needs no defaults, because the converter fills them in.
-        source = json.loads(self.canonical, object_hook=_without_logical_type_and_default)
+        schema_json = json.loads(self.canonical, object_hook=_without_logical_type_and_default)
         # It also remembers the types of references only for a record, which adds no bytes.
-        record = {
+        wrapper_record = {
             "type": "record",
             "name": _WRAPPER_RECORD_NAME,
-            "fields": [{"name": "value", "type": source}],
+            "fields": [{"name": "value", "type": schema_json}],
         }
         try:
-            return fastavro.parse_schema(record, self._fastavro_named_types)
+            return fastavro.parse_schema(wrapper_record, self._fastavro_named_types)
         except (SchemaParseException, UnknownType) as error:
             raise InvalidSchema(f"The Avro schema is invalid: {shorten(str(error))}.") from None
 
     def decode(self, payload: bytes, *, native: bool = False) -> Any:
         if self._is_raw_bytes:
-            logical = logical_type(self._root)
+            logical_type_name = logical_type(self._root)
             value = (
-                decode_logical_value(self._root, logical, payload, native=native)
-                if logical
+                decode_logical_value(self._root, logical_type_name, payload, native=native)
+                if logical_type_name
                 else payload
             )
             return value if native else to_json_scalar(value)
@@ -141,5 +141,7 @@ class AvroSchema(Schema):
         )
 
 
-def _without_logical_type_and_default(source: dict[str, Any]) -> dict[str, Any]:
-    return {key: value for key, value in source.items() if key not in ("logicalType", "default")}
+def _without_logical_type_and_default(schema_json: dict[str, Any]) -> dict[str, Any]:
+    return {
+        key: value for key, value in schema_json.items() if key not in ("logicalType", "default")
+    }

@@ -1,4 +1,4 @@
-"""Links the JSON of an Avro schema into a graph of types.
+"""Parses the JSON of an Avro schema into a graph of `AvroType`s, and resolves the names of types.
 
 It also checks the rules that fastavro's parser leaves out, such as those for names, unions and
 duplicate fields, and says where in the schema a rule is broken.
@@ -17,11 +17,11 @@ PRIMITIVES: Final = ("null", "boolean", "int", "long", "float", "double", "bytes
 _NAME_PATTERN: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _NAME_RULE: Final = "Use letters, digits and underscores, and do not start with a digit"
 NAME_CHARACTERS_MAX: Final = 500
-_NAMED_KEYS: Final = ("name", "namespace", "doc", "aliases")
-_KEYS_BY_KIND: Final = {
-    "record": (*_NAMED_KEYS, "fields"),
-    "enum": (*_NAMED_KEYS, "symbols", "default"),
-    "fixed": (*_NAMED_KEYS, "size"),
+_NAMED_TYPE_ATTRIBUTES: Final = ("name", "namespace", "doc", "aliases")
+_ATTRIBUTES_BY_AVRO_KIND: Final = {
+    "record": (*_NAMED_TYPE_ATTRIBUTES, "fields"),
+    "enum": (*_NAMED_TYPE_ATTRIBUTES, "symbols", "default"),
+    "fixed": (*_NAMED_TYPE_ATTRIBUTES, "size"),
     "array": ("items",),
     "map": ("values",),
 }
@@ -83,7 +83,7 @@ class AvroField:
 
 
 def build_type_graph(
-    source: Any, referenced_types: Mapping[str, AvroType]
+    schema_json: Any, referenced_types: Mapping[str, AvroType]
 ) -> tuple[AvroType, dict[str, AvroType]]:
     """Build the `AvroType` graph from a schema's JSON. Return its root, and all named types by name.
 
@@ -91,26 +91,26 @@ def build_type_graph(
     """
     builder = _TypeGraphBuilder(dict(referenced_types))
     try:
-        return builder.link(source, "", "the top level"), builder.named_types
+        return builder.link(schema_json, "", "the top level"), builder.named_types
     except InvalidSchema as error:
-        if not _resembles_json_schema(source):
+        if not _resembles_json_schema(schema_json):
             raise
         raise InvalidSchema(
             f"{error} If this is a JSON Schema, set schemaType to JSON (schema_type in Python)."
         ) from None
 
 
-def _resembles_json_schema(source: Any) -> bool:
-    if not isinstance(source, dict):
+def _resembles_json_schema(schema_json: Any) -> bool:
+    if not isinstance(schema_json, dict):
         return False
-    kind = source.get("type")
+    declared_type = schema_json.get("type")
     return (
         any(
             type_name in _JSON_SCHEMA_TYPES
-            for type_name in (kind if isinstance(kind, list) else [kind])
+            for type_name in (declared_type if isinstance(declared_type, list) else [declared_type])
         )
-        or any(key in source for key in _JSON_SCHEMA_KEYS)
-        or _resembles_json_schema(source.get("items"))
+        or any(key in schema_json for key in _JSON_SCHEMA_KEYS)
+        or _resembles_json_schema(schema_json.get("items"))
     )
 
 
@@ -123,27 +123,31 @@ def invalid_avro_error(location: str, problem: str) -> InvalidSchema:
 class _TypeGraphBuilder:
     named_types: dict[str, AvroType]
 
-    def link(self, source: Any, namespace: str, location: str) -> AvroType:
-        if isinstance(source, str):
-            return self._look_up_type(source, namespace, location)
-        if isinstance(source, list):
-            return self._build_union(source, namespace, location)
-        if not isinstance(source, dict):
+    def link(self, type_json: Any, namespace: str, location: str) -> AvroType:
+        if isinstance(type_json, str):
+            return self._look_up_type(type_json, namespace, location)
+        if isinstance(type_json, list):
+            return self._build_union(type_json, namespace, location)
+        if not isinstance(type_json, dict):
             raise invalid_avro_error(
-                location, f"{short_repr(source)} is not a type. Use a name, an object or a list"
+                location, f"{short_repr(type_json)} is not a type. Use a name, an object or a list"
             )
-        written_kind = _required_attribute(source, "type", str, location)
+        written_kind = _required_attribute(type_json, "type", str, location)
         kind = "record" if written_kind == "error" else written_kind
-        if kind not in _KEYS_BY_KIND and kind not in PRIMITIVES:
+        if kind not in _ATTRIBUTES_BY_AVRO_KIND and kind not in PRIMITIVES:
             return self._look_up_type(kind, namespace, location)
-        own_keys = ("type", *_KEYS_BY_KIND.get(kind, ()))
+        standard_attributes = ("type", *_ATTRIBUTES_BY_AVRO_KIND.get(kind, ()))
         avro_type = AvroType(kind, is_error=written_kind == "error")
-        avro_type.properties = {key: value for key, value in source.items() if key not in own_keys}
+        avro_type.properties = {
+            key: value for key, value in type_json.items() if key not in standard_attributes
+        }
         if kind in ("array", "map"):
-            child = _required_attribute(source, _KEYS_BY_KIND[kind][0], object, location)
-            avro_type.children = (self.link(child, namespace, location),)
+            element_type_json = _required_attribute(
+                type_json, _ATTRIBUTES_BY_AVRO_KIND[kind][0], object, location
+            )
+            avro_type.children = (self.link(element_type_json, namespace, location),)
         elif kind not in PRIMITIVES:
-            self._define_named_type(avro_type, source, namespace, location)
+            self._define_named_type(avro_type, type_json, namespace, location)
         return avro_type
 
     def _look_up_type(self, name: str, namespace: str, location: str) -> AvroType:
@@ -157,10 +161,10 @@ class _TypeGraphBuilder:
             )
         return self.named_types[full_name]
 
-    def _build_union(self, source: list[Any], namespace: str, location: str) -> AvroType:
+    def _build_union(self, union_json: list[Any], namespace: str, location: str) -> AvroType:
         branches: dict[tuple[str, str], AvroType] = {}
-        for branch_source in source:
-            branch = self.link(branch_source, namespace, location)
+        for branch_json in union_json:
+            branch = self.link(branch_json, namespace, location)
             if branch.kind == "union":
                 raise invalid_avro_error(
                     location, "a union directly contains another union. Merge the two"
@@ -171,12 +175,12 @@ class _TypeGraphBuilder:
         return AvroType("union", children=tuple(branches.values()))
 
     def _define_named_type(
-        self, named_type: AvroType, source: dict[str, Any], namespace: str, location: str
+        self, named_type: AvroType, type_json: dict[str, Any], namespace: str, location: str
     ) -> None:
-        if source.get("namespace") is not None:
-            namespace = _required_attribute(source, "namespace", str, location)
+        if type_json.get("namespace") is not None:
+            namespace = _required_attribute(type_json, "namespace", str, location)
         named_type.name = _qualified_name(
-            _required_attribute(source, "name", str, location), namespace
+            _required_attribute(type_json, "name", str, location), namespace
         )
         namespace, _, short_name = named_type.name.rpartition(".")
         # Like Avro's Java library, this accepts any namespace. Connectors put hyphens there.
@@ -192,56 +196,58 @@ class _TypeGraphBuilder:
             )
         self.named_types[named_type.name] = named_type
         location = f"the {named_type.kind} '{named_type.name}'"
-        named_type.doc = _doc_of(source)
+        named_type.doc = _doc_of(type_json)
         named_type.aliases = dict.fromkeys(
             relative_name(_qualified_name(alias, namespace), namespace)
-            for alias in _aliases_of(source, location)
+            for alias in _aliases_of(type_json, location)
         )
         if named_type.kind == "record":
-            for field_source in _required_attribute(source, "fields", list, location):
-                self._add_field(named_type, field_source, namespace, location)
+            for field_json in _required_attribute(type_json, "fields", list, location):
+                self._add_field(named_type, field_json, namespace, location)
         elif named_type.kind == "enum":
-            _add_enum_symbols(named_type, source, location)
+            _add_enum_symbols(named_type, type_json, location)
         else:
-            named_type.size = _required_attribute(source, "size", int, location)
+            named_type.size = _required_attribute(type_json, "size", int, location)
             if isinstance(named_type.size, bool) or not 0 <= named_type.size < 2**31:
                 raise invalid_avro_error(location, f"'size' must be between 0 and {2**31 - 1}")
 
-    def _add_field(self, record: AvroType, source: Any, namespace: str, location: str) -> None:
-        if not isinstance(source, dict):
-            raise invalid_avro_error(location, f"the field {short_repr(source)} must be an object")
-        name = _check_name(_required_attribute(source, "name", str, location), location)
+    def _add_field(self, record: AvroType, field_json: Any, namespace: str, location: str) -> None:
+        if not isinstance(field_json, dict):
+            raise invalid_avro_error(
+                location, f"the field {short_repr(field_json)} must be an object"
+            )
+        name = _check_name(_required_attribute(field_json, "name", str, location), location)
         if name in record.fields:
             raise invalid_avro_error(
                 location, f"two fields have the name {short_repr(name)}. Rename one"
             )
         location = f"the field '{record.name}.{name}'"
-        order = source.get("order", "ascending")
+        order = field_json.get("order", "ascending")
         if not isinstance(order, str) or order.lower() not in ("ascending", "descending", "ignore"):
             raise invalid_avro_error(location, "'order' must be ascending, descending or ignore")
         record.fields[name] = AvroField(
             name=name,
             type=self.link(
-                _required_attribute(source, "type", object, location), namespace, location
+                _required_attribute(field_json, "type", object, location), namespace, location
             ),
-            doc=_doc_of(source),
-            has_default="default" in source,
-            default=source.get("default"),
+            doc=_doc_of(field_json),
+            has_default="default" in field_json,
+            default=field_json.get("default"),
             order=order.lower(),
-            aliases=tuple(dict.fromkeys(_aliases_of(source, location))),
-            properties={key: value for key, value in source.items() if key not in _FIELD_KEYS},
+            aliases=tuple(dict.fromkeys(_aliases_of(field_json, location))),
+            properties={key: value for key, value in field_json.items() if key not in _FIELD_KEYS},
         )
 
 
-def _add_enum_symbols(enum: AvroType, source: dict[str, Any], location: str) -> None:
+def _add_enum_symbols(enum: AvroType, enum_json: dict[str, Any], location: str) -> None:
     enum.symbols = tuple(
         _check_name(symbol, location)
-        for symbol in _required_attribute(source, "symbols", list, location)
+        for symbol in _required_attribute(enum_json, "symbols", list, location)
     )
     enum.symbol_set = frozenset(enum.symbols)
     if len(enum.symbol_set) < len(enum.symbols):
         raise invalid_avro_error(location, "a symbol is listed twice. Remove one")
-    enum.default_symbol = source.get("default")
+    enum.default_symbol = enum_json.get("default")
     if enum.default_symbol is not None and enum.default_symbol not in enum.symbols:
         raise invalid_avro_error(
             location, f"the default {short_repr(enum.default_symbol)} must be one of the symbols"
@@ -249,16 +255,17 @@ def _add_enum_symbols(enum: AvroType, source: dict[str, Any], location: str) -> 
 
 
 def _required_attribute(
-    source: dict[str, Any], key: str, expected_type: type, location: str
+    json_object: dict[str, Any], key: str, expected_type: type, location: str
 ) -> Any:
-    if key not in source:
+    if key not in json_object:
         raise invalid_avro_error(location, f"the attribute '{key}' is missing")
-    if not isinstance(source[key], expected_type):
+    if not isinstance(json_object[key], expected_type):
         type_description = {str: "a string", list: "a list", int: "an integer"}[expected_type]
         raise invalid_avro_error(
-            location, f"'{key}' must be {type_description}, but it is {short_repr(source[key])}"
+            location,
+            f"'{key}' must be {type_description}, but it is {short_repr(json_object[key])}",
         )
-    return source[key]
+    return json_object[key]
 
 
 def _check_name(name: Any, location: str) -> str:
@@ -281,13 +288,13 @@ def _qualified_name(name: str, namespace: str) -> str:
     return f"{namespace}.{name}" if namespace and "." not in name else name.removeprefix(".")
 
 
-def _doc_of(source: dict[str, Any]) -> str | None:
-    doc = source.get("doc")
+def _doc_of(json_object: dict[str, Any]) -> str | None:
+    doc = json_object.get("doc")
     return doc if isinstance(doc, str) else None
 
 
-def _aliases_of(source: dict[str, Any], location: str) -> list[str]:
-    aliases = source.get("aliases", [])
+def _aliases_of(json_object: dict[str, Any], location: str) -> list[str]:
+    aliases = json_object.get("aliases", [])
     if not isinstance(aliases, list) or not all(isinstance(alias, str) for alias in aliases):
         raise invalid_avro_error(location, "'aliases' must be a list of strings")
     return aliases

@@ -90,11 +90,13 @@ class AvroValueConverter:
                 f"must be {expected_description}, but it is {short_repr(value)}"
             ) from None
 
-    def _convert_child(self, step: str | int, node: AvroType, value: Any, depth: int) -> Any:
+    def _convert_child(
+        self, path_element: str | int, node: AvroType, value: Any, depth: int
+    ) -> Any:
         try:
             return self.convert(node, value, depth + 1)
         except InvalidPayload as error:
-            error.path.insert(0, step)
+            error.path.insert(0, path_element)
             raise
 
     def _convert_record(
@@ -109,8 +111,8 @@ class AvroValueConverter:
             if name in value:
                 record[name] = self._convert_child(name, field.type, value[name], depth)
             elif field.has_default:
-                defaults = AvroValueConverter(self._budget, defaults=True)
-                record[name] = defaults.convert(field.type, field.default, depth + 1)
+                default_converter = AvroValueConverter(self._budget, defaults=True)
+                record[name] = default_converter.convert(field.type, field.default, depth + 1)
             elif any(branch.kind == "null" for branch in field.type.branches):
                 record[name] = self._convert_child(name, field.type, None, depth)
             else:
@@ -119,22 +121,24 @@ class AvroValueConverter:
 
     def _convert_union(self, node: AvroType, value: Any, depth: int) -> tuple[str, Any]:
         self._budget.spend(len(node.children) // 4)
-        attempts = [(branch, value) for branch in node.children]
+        branch_value_pairs = [(branch, value) for branch in node.children]
         if not self._converts_defaults:
-            attempts.sort(
+            branch_value_pairs.sort(
                 key=lambda attempt: _would_branch_alter_value(
                     attempt[0], value, self._takes_python_types
                 )
             )
             if isinstance(value, Mapping):
                 # A record with exactly these fields is a better match than one that has defaults.
-                attempts.sort(key=lambda attempt: not _has_exactly_these_fields(attempt[0], value))
+                branch_value_pairs.sort(
+                    key=lambda attempt: not _has_exactly_these_fields(attempt[0], value)
+                )
             if isinstance(value, Mapping) and len(value) == 1:
                 # Avro's JSON encoding names the branch, as in {"string": "text"}.
                 named_branches = (branch for branch in node.children if branch.label in value)
-                attempts += [(branch, value[branch.label]) for branch in named_branches]
+                branch_value_pairs += [(branch, value[branch.label]) for branch in named_branches]
         errors = []
-        for branch, candidate in attempts:
+        for branch, candidate in branch_value_pairs:
             try:
                 return branch.label, self.convert(branch, candidate, depth)
             except InvalidPayload as error:

@@ -50,7 +50,7 @@ class Subschema:
     document: JsonSchemaDocument
     source: Any
     base_uri: str
-    """The URI that its references are relative to."""
+    """The URI against which relative `$ref`s in this subschema are resolved."""
     pointer: str
     """The subschema's location in its document, for error messages."""
 
@@ -63,11 +63,11 @@ class Subschema:
             if _FIRST_DRAFT_BY_KEYWORD.get(key, 0) <= draft
         }
 
-    def child(self, *steps: str | int) -> Subschema:
+    def child(self, *path_elements: str | int) -> Subschema:
         source = self.source
-        for step in steps:
-            source = source[step]
-        pointer = shorten("/".join((self.pointer, *map(str, steps))))
+        for path_element in path_elements:
+            source = source[path_element]
+        pointer = shorten("/".join((self.pointer, *map(str, path_elements))))
         return Subschema(self.document, source, self.base_uri, pointer).with_own_base_uri()
 
     def with_own_base_uri(self) -> Subschema:
@@ -94,8 +94,8 @@ class Subschema:
         except ValueError:
             raise self.invalid_schema_error(f"{short_repr(uri)} is not a valid URI") from None
 
-    def invalid_schema_error(self, problem: str, *steps: str | int) -> InvalidSchema:
-        location = shorten("/".join((self.pointer, *map(str, steps))))
+    def invalid_schema_error(self, problem: str, *path_elements: str | int) -> InvalidSchema:
+        location = shorten("/".join((self.pointer, *map(str, path_elements))))
         return InvalidSchema(f"The JSON schema is invalid at {location}: {problem}.")
 
     def check_against_metaschema(self) -> None:
@@ -127,7 +127,7 @@ class Subschema:
 
     def children(self) -> Iterator[Subschema]:
         if isinstance(self.source, dict):
-            yield from (self.child(*steps) for steps in self._child_paths())
+            yield from (self.child(*child_path) for child_path in self._child_paths())
 
     def _child_paths(self) -> Iterator[tuple[Any, ...]]:
         for key, value in self.keywords().items():
@@ -171,34 +171,34 @@ class JsonSchemaDocument:
         if isinstance(subschema.source, dict):
             self._subschema_by_uri.setdefault(subschema.base_uri, subschema)
             keywords = subschema.keywords()
-            old_style = subschema.identifier().partition("#")[2]
-            for anchor in (old_style, keywords.get("$anchor"), keywords.get("$dynamicAnchor")):
+            anchor_from_id = subschema.identifier().partition("#")[2]
+            for anchor in (anchor_from_id, keywords.get("$anchor"), keywords.get("$dynamicAnchor")):
                 if anchor:
                     self.anchors[subschema.base_uri, anchor] = subschema
 
     def resolve_reference(self, referrer: Subschema, reference: str) -> Subschema:
         """Return the target of a `$ref` in this document, or raise `InvalidSchema`."""
-        name, _, fragment = reference.partition("#")
+        document_uri, _, fragment = reference.partition("#")
         target = self._subschema_by_uri.get(
-            referrer.absolute_uri(name) if name else referrer.base_uri
+            referrer.absolute_uri(document_uri) if document_uri else referrer.base_uri
         )
-        if target is None and name in self._references:
-            target = self._references[name].root
+        if target is None and document_uri in self._references:
+            target = self._references[document_uri].root
         if target is None:
             advice = (
                 "Register that schema, and add a reference with this name. Nothing is downloaded"
             )
             raise referrer.invalid_schema_error(
-                f"the schema has no reference named {short_repr(name)}. {advice}"
+                f"the schema has no reference named {short_repr(document_uri)}. {advice}"
             )
         fragment = unquote(fragment)
         try:
             if fragment and not fragment.startswith("/"):
                 return target.document.anchors[target.base_uri, fragment]
-            for token in fragment.split("/")[1:]:
-                step = token.replace("~1", "/").replace("~0", "~")
-                is_index = isinstance(target.source, list) and step.isdecimal()
-                target = target.child(int(step) if is_index else step)
+            for pointer_token in fragment.split("/")[1:]:
+                path_element = pointer_token.replace("~1", "/").replace("~0", "~")
+                is_index = isinstance(target.source, list) and path_element.isdecimal()
+                target = target.child(int(path_element) if is_index else path_element)
         except InvalidSchema:
             raise
         except (LookupError, TypeError, ValueError):
@@ -208,9 +208,9 @@ class JsonSchemaDocument:
         return target
 
 
-def check_subschema_count(subschemas: int) -> None:
+def check_subschema_count(subschema_count: int) -> None:
     """Raise `InvalidSchema` if there are too many subschemas."""
-    if subschemas > SUBSCHEMAS_MAX:
+    if subschema_count > SUBSCHEMAS_MAX:
         raise InvalidSchema(
             f"The schema has more than the limit of {SUBSCHEMAS_MAX:,} subschemas. "
             "Use $ref for the parts that repeat."

@@ -38,7 +38,7 @@ _NODE_OF_KIND: Final = {
     kind: JsonSchemaNode(kinds=frozenset([kind])) for kind in ("string", "object")
 }
 _ALL_VALUES_BY_KIND: Final[dict[str, list[Any]]] = {"null": [None], "boolean": [False, True]}
-_ANY_NAME: Final = "*"
+_WILDCARD_PATH_ELEMENT: Final = "*"
 _STEPS_PER_CASE: Final = 4
 
 
@@ -50,7 +50,10 @@ class JsonSchemaSubsetChecker:
         self._messages = IncompatibilityMessages(comparison)
         self._validator = JsonValueValidator(comparison.budget)
         self._compatible_schema_pairs: dict[tuple[JsonSchemaNode, WriterNodes], None] = {}
-        """The pairs that passed or are being compared, in order. This ends recursion."""
+        """The (reader, writer) schema pairs that are compatible or still being compared, in insertion order.
+
+        A pair that is met again is assumed to be compatible, which ends the recursion for cyclic schemas.
+        """
         self._problems_by_schema_pair: dict[tuple[JsonSchemaNode, WriterNodes], list[str]] = {}
         self._all_of_cache: dict[JsonSchemaNode, list[JsonSchemaNode]] = {}
         self._last_matching_alternative: dict[int, int] = {}
@@ -80,26 +83,30 @@ class JsonSchemaSubsetChecker:
     def _check_each_branch_and_type(
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
-        for writer_parts in self._expand_writer_branches(writer):
-            kinds = ALL_KINDS.intersection(*(part.kinds for part in writer_parts))
+        for writer_nodes in self._expand_writer_branches(writer):
+            allowed_json_types = ALL_KINDS.intersection(
+                *(writer_node.kinds for writer_node in writer_nodes)
+            )
             enum_values = next(
-                (part.values for part in writer_parts if part.values is not None), None
+                (part.values for part in writer_nodes if part.values is not None), None
             )
             if enum_values is not None:
                 yield from self._check_enumerated_values(
-                    reader, writer_parts, enum_values.values(), path, depth
+                    reader, writer_nodes, enum_values.values(), path, depth
                 )
                 continue
-            implied_kinds = frozenset[str]().union(*(part.implied_kinds for part in writer_parts))
-            if kinds == ALL_KINDS and implied_kinds and implied_kinds <= reader.kinds:
-                kinds = reader.kinds
-            for kind in filter(kinds.__contains__, VALUE_KINDS):
-                if kind in _ALL_VALUES_BY_KIND:
+            implied_kinds = frozenset[str]().union(*(part.implied_kinds for part in writer_nodes))
+            if allowed_json_types == ALL_KINDS and implied_kinds and implied_kinds <= reader.kinds:
+                allowed_json_types = reader.kinds
+            for json_type in filter(allowed_json_types.__contains__, VALUE_KINDS):
+                if json_type in _ALL_VALUES_BY_KIND:
                     yield from self._check_enumerated_values(
-                        reader, writer_parts, _ALL_VALUES_BY_KIND[kind], path, depth
+                        reader, writer_nodes, _ALL_VALUES_BY_KIND[json_type], path, depth
                     )
                 else:
-                    yield from self._check_values_of_type(reader, writer_parts, kind, path, depth)
+                    yield from self._check_values_of_type(
+                        reader, writer_nodes, json_type, path, depth
+                    )
 
     def _expand_writer_branches(self, writer: WriterNodes) -> Iterator[WriterNodes]:
         """Yield each way to choose among the anyOf and oneOf branches of the writer's schema.
@@ -110,20 +117,27 @@ class JsonSchemaSubsetChecker:
             ({}, [[node] for node in writer])
         ]
         while stack:
-            parts, undecided_groups = stack.pop()
-            while undecided_groups and len(undecided_groups[-1]) == 1:
-                (node,) = undecided_groups.pop()
+            chosen_nodes, undecided_alternatives = stack.pop()
+            while undecided_alternatives and len(undecided_alternatives[-1]) == 1:
+                (node,) = undecided_alternatives.pop()
                 self._budget.spend(1)
-                if node not in parts:
-                    parts[node] = None
-                    undecided_groups += [group for group in (node.any_of, node.one_of) if group]
-                    undecided_groups += [[child] for child in self._effective_all_of(node)]
-            if undecided_groups:
-                group = undecided_groups.pop()
-                self._budget.spend(len(group) * (1 + (len(parts) + len(undecided_groups)) // 8))
-                stack += [(dict(parts), [*undecided_groups, [node]]) for node in reversed(group)]
+                if node not in chosen_nodes:
+                    chosen_nodes[node] = None
+                    undecided_alternatives += [
+                        alternatives for alternatives in (node.any_of, node.one_of) if alternatives
+                    ]
+                    undecided_alternatives += [[child] for child in self._effective_all_of(node)]
+            if undecided_alternatives:
+                group = undecided_alternatives.pop()
+                self._budget.spend(
+                    len(group) * (1 + (len(chosen_nodes) + len(undecided_alternatives)) // 8)
+                )
+                stack += [
+                    (dict(chosen_nodes), [*undecided_alternatives, [node]])
+                    for node in reversed(group)
+                ]
             else:
-                yield tuple(parts)
+                yield tuple(chosen_nodes)
 
     def _effective_all_of(self, node: JsonSchemaNode) -> list[JsonSchemaNode]:
         """Return the node's `allOf` subschemas, with one more if it has `unevaluated…` keywords.
@@ -166,7 +180,7 @@ class JsonSchemaSubsetChecker:
         accepts = self._validator.accepts
         for value in values:
             if not accepts(reader, value, depth) and all(
-                accepts(part, value, depth) for part in writer
+                accepts(writer_node, value, depth) for writer_node in writer
             ):
                 if json_type_of(value) in reader.kinds:
                     yield self._messages.describe_refused_value(path, short_repr(value))
@@ -174,12 +188,17 @@ class JsonSchemaSubsetChecker:
                     yield self._messages.describe_refused_type(path, json_type_of(value))
 
     def _check_values_of_type(
-        self, reader: JsonSchemaNode, writer: WriterNodes, kind: str, path: FieldPath, depth: int
+        self,
+        reader: JsonSchemaNode,
+        writer: WriterNodes,
+        json_type: str,
+        path: FieldPath,
+        depth: int,
     ) -> list[str]:
         """Return why the reader's schema rejects values of one JSON type that the writer's allows."""
         self._budget.spend(_STEPS_PER_CASE + len(writer), depth)
-        if kind not in reader.kinds:
-            return [self._messages.describe_refused_type(path, kind)]
+        if json_type not in reader.kinds:
+            return [self._messages.describe_refused_type(path, json_type)]
         if reader.values is not None:
             return [
                 self._messages.describe_stricter_rule(
@@ -188,31 +207,35 @@ class JsonSchemaSubsetChecker:
             ]
         problems = [
             self._messages.describe_stricter_rule(path, rule)
-            for rule in keywords.stricter_reader_constraints(reader, writer, kind)
+            for rule in keywords.stricter_reader_constraints(reader, writer, json_type)
         ]
-        if kind == "object":
+        if json_type == "object":
             problems += _first_problems(self._check_properties(reader, writer, path, depth))
             problems += _first_problems(self._check_object_constraints(reader, writer, path, depth))
-        elif kind == "array":
+        elif json_type == "array":
             problems += _first_problems(self._check_array(reader, writer, path, depth))
         for child in self._effective_all_of(reader):
-            problems += self._check_values_of_type(child, writer, kind, path, depth + 1)
-        for group in (reader.any_of, reader.one_of):
-            if group:
-                problems += self._check_reader_branches(group, writer, kind, path, depth + 1)
-        if reader.negated and not self._satisfies_not_keyword(reader.negated, writer, kind, depth):
+            problems += self._check_values_of_type(child, writer, json_type, path, depth + 1)
+        for alternatives in (reader.any_of, reader.one_of):
+            if alternatives:
+                problems += self._check_reader_branches(
+                    alternatives, writer, json_type, path, depth + 1
+                )
+        if reader.negated and not self._satisfies_not_keyword(
+            reader.negated, writer, json_type, depth
+        ):
             problems.append(self._messages.describe_stricter_rule(path, "not"))
         if reader.condition and not self._satisfies_if_then_else(
-            reader.condition, writer, kind, depth
+            reader.condition, writer, json_type, depth
         ):
             problems.append(self._messages.describe_stricter_rule(path, "if"))
         return problems[:PROBLEMS_MAX]
 
     def _check_reader_branches(
         self,
-        group: list[JsonSchemaNode],
+        alternatives: list[JsonSchemaNode],
         writer: WriterNodes,
-        kind: str,
+        json_type: str,
         path: FieldPath,
         depth: int,
     ) -> list[str]:
@@ -221,18 +244,20 @@ class JsonSchemaSubsetChecker:
         Return [] if one does. Otherwise return the problems of the branch that has the fewest.
         """
         # Alternatives mostly keep their order, so the search starts after the previous match.
-        start = self._last_matching_alternative.get(id(group), -1) + 1
-        failures = []
-        for position in range(start, start + len(group)):
-            node = group[position % len(group)]
+        first_index = self._last_matching_alternative.get(id(alternatives), -1) + 1
+        problems_per_branch = []
+        for index in range(first_index, first_index + len(alternatives)):
+            node = alternatives[index % len(alternatives)]
             self._budget.spend(1)
-            if kind in node.kinds:
-                failures.append(self._check_values_of_type(node, writer, kind, path, depth))
-                if not failures[-1]:
-                    self._last_matching_alternative[id(group)] = position
+            if json_type in node.kinds:
+                problems_per_branch.append(
+                    self._check_values_of_type(node, writer, json_type, path, depth)
+                )
+                if not problems_per_branch[-1]:
+                    self._last_matching_alternative[id(alternatives)] = index
                     return []
-        return min(failures, key=len, default=None) or [
-            self._messages.describe_refused_type(path, kind)
+        return min(problems_per_branch, key=len, default=None) or [
+            self._messages.describe_refused_type(path, json_type)
         ]
 
     def _accepts_all_values_of(
@@ -241,24 +266,25 @@ class JsonSchemaSubsetChecker:
         return not self.find_problems(reader, (writer,), (), depth + 1)
 
     def _satisfies_not_keyword(
-        self, negated_schema: JsonSchemaNode, writer: WriterNodes, kind: str, depth: int
+        self, negated_schema: JsonSchemaNode, writer: WriterNodes, json_type: str, depth: int
     ) -> bool:
-        return kind not in negated_schema.kinds or any(
-            part.negated and self._accepts_all_values_of(part.negated, negated_schema, depth)
-            for part in writer
+        return json_type not in negated_schema.kinds or any(
+            writer_node.negated
+            and self._accepts_all_values_of(writer_node.negated, negated_schema, depth)
+            for writer_node in writer
         )
 
     def _satisfies_if_then_else(
         self,
         condition: tuple[JsonSchemaNode, JsonSchemaNode, JsonSchemaNode],
         writer: WriterNodes,
-        kind: str,
+        json_type: str,
         depth: int,
     ) -> bool:
         if_schema, *reader_branches = condition
         writer_branches = [ACCEPT_ALL, ACCEPT_ALL]
         for writer_if_schema, *other_branches in (
-            part.condition for part in writer if part.condition
+            writer_node.condition for writer_node in writer if writer_node.condition
         ):
             if self._accepts_all_values_of(
                 if_schema, writer_if_schema, depth
@@ -270,7 +296,7 @@ class JsonSchemaSubsetChecker:
                 ):
                     return True
         return not any(
-            self._check_values_of_type(branch, writer, kind, (), depth + 1)
+            self._check_values_of_type(branch, writer, json_type, (), depth + 1)
             for branch in reader_branches
         )
 
@@ -281,23 +307,27 @@ class JsonSchemaSubsetChecker:
         self._budget.spend(
             sum(len(node.properties) + len(node.pattern_properties) for node in nodes)
         )
-        restricts_others = reader.other_properties or reader.pattern_properties
-        declaring_nodes = nodes if restricts_others else (reader,)
+        restricts_undeclared_properties = reader.other_properties or reader.pattern_properties
+        declaring_nodes = nodes if restricts_undeclared_properties else (reader,)
         for name in {name: None for node in declaring_nodes for name in node.properties}:
             writer_schemas = tuple(
-                child for part in writer for child in self._schemas_for_property(part, name)
+                child
+                for writer_node in writer
+                for child in self._schemas_for_property(writer_node, name)
             )
             for child in self._schemas_for_property(reader, name):
                 yield from self._check_property_or_item(child, writer_schemas, (*path, name), depth)
         patterns = (pattern.source for node in nodes for pattern in node.pattern_properties)
-        for pattern_source in (*dict.fromkeys(patterns), None) if restricts_others else ():
+        for pattern_source in (
+            (*dict.fromkeys(patterns), None) if restricts_undeclared_properties else ()
+        ):
             self._budget.spend(sum(1 + len(node.pattern_properties) // 8 for node in nodes))
             writer_schemas = tuple(
                 child for part in writer for child in _schemas_for_pattern(part, pattern_source)
             )
             for child in _schemas_for_pattern(reader, pattern_source):
                 yield from self._check_property_or_item(
-                    child, writer_schemas, (*path, pattern_source or _ANY_NAME), depth
+                    child, writer_schemas, (*path, pattern_source or _WILDCARD_PATH_ELEMENT), depth
                 )
 
     def _schemas_for_property(self, node: JsonSchemaNode, name: str) -> list[JsonSchemaNode]:
@@ -322,7 +352,7 @@ class JsonSchemaSubsetChecker:
         if (
             problems
             and isinstance(path[-1], str)
-            and path[-1] != _ANY_NAME
+            and path[-1] != _WILDCARD_PATH_ELEMENT
             and set(writer) <= {ACCEPT_ALL}
         ):
             return [self._messages.describe_open_content_model(path)]
@@ -332,7 +362,7 @@ class JsonSchemaSubsetChecker:
         self, reader: JsonSchemaNode, writer: WriterNodes, path: FieldPath, depth: int
     ) -> Iterator[str]:
         self._budget.spend(sum(len(node.required) for node in (reader, *writer)) // 4)
-        always_present_names = {name for part in writer for name in part.required}
+        always_present_names = {name for writer_node in writer for name in writer_node.required}
         for name in reader.required:
             if (
                 name not in always_present_names
@@ -377,15 +407,17 @@ class JsonSchemaSubsetChecker:
         for index in range(prefix_length + 1):
             self._budget.spend(1 + len(writer))
             writer_schemas = tuple(
-                child for part in writer for child in _schemas_for_index(part, index)
+                child for writer_node in writer for child in _schemas_for_index(writer_node, index)
             )
-            step = index if index < prefix_length else _ANY_NAME
+            path_element = index if index < prefix_length else _WILDCARD_PATH_ELEMENT
             if REJECT_ALL in writer_schemas or any(
                 index >= part.bounds.get("maxItems", index + 1) for part in writer
             ):
                 break
             for child in _schemas_for_index(reader, index):
-                yield from self._check_property_or_item(child, writer_schemas, (*path, step), depth)
+                yield from self._check_property_or_item(
+                    child, writer_schemas, (*path, path_element), depth
+                )
         if reader.contains and not self._satisfies_contains(reader, reader.contains, writer, depth):
             yield self._messages.describe_stricter_rule(path, "contains")
 
@@ -398,18 +430,22 @@ class JsonSchemaSubsetChecker:
     ) -> bool:
         min_contains = reader.bounds.get("minContains", 1)
         max_contains = reader.bounds.get("maxContains")
-        has_enough = min_contains == 0
-        has_few_enough = max_contains is None
-        for part in writer:
-            if part.contains and part.bounds.get("minContains", 1) >= min_contains:
-                has_enough |= self._accepts_all_values_of(contains_schema, part.contains, depth)
+        meets_min_contains = min_contains == 0
+        meets_max_contains = max_contains is None
+        for writer_node in writer:
+            if writer_node.contains and writer_node.bounds.get("minContains", 1) >= min_contains:
+                meets_min_contains |= self._accepts_all_values_of(
+                    contains_schema, writer_node.contains, depth
+                )
             if (
-                part.contains
+                writer_node.contains
                 and max_contains is not None
-                and part.bounds.get("maxContains", max_contains + 1) <= max_contains
+                and writer_node.bounds.get("maxContains", max_contains + 1) <= max_contains
             ):
-                has_few_enough |= self._accepts_all_values_of(part.contains, contains_schema, depth)
-        return has_enough and has_few_enough
+                meets_max_contains |= self._accepts_all_values_of(
+                    writer_node.contains, contains_schema, depth
+                )
+        return meets_min_contains and meets_max_contains
 
 
 def _exempt_from_unevaluated_rules(
@@ -434,14 +470,16 @@ def _exempt_from_unevaluated_rules(
         )
 
 
-def _schemas_for_pattern(node: JsonSchemaNode, source: str | None) -> list[JsonSchemaNode]:
-    """Return the node's subschemas for an undeclared property whose name matches the regex `source`.
+def _schemas_for_pattern(node: JsonSchemaNode, pattern_source: str | None) -> list[JsonSchemaNode]:
+    """Return the node's subschemas for an undeclared property whose name matches the regex `pattern_source`.
 
-    They come from `patternProperties`, or else from `additionalProperties`. A `source` of None stands
+    They come from `patternProperties`, or else from `additionalProperties`. A `pattern_source` of None stands
     for a name that matches no regex.
     """
     subschemas = [
-        child for pattern, child in node.pattern_properties.items() if pattern.source == source
+        child
+        for pattern, child in node.pattern_properties.items()
+        if pattern.source == pattern_source
     ]
     return subschemas or _as_list(node.other_properties)
 

@@ -1,6 +1,7 @@
-"""Compares the keywords of JSON Schema that have no subschemas.
+"""Compares the keywords without subschemas, such as `maximum`, of a reader's and a writer's schema.
 
-A writer is a tuple of nodes that all hold, so one of them is enough to ensure a reader's rule.
+The writer's JSON schema is given as a tuple of subschemas that every written value satisfies. It is
+therefore enough if one of them implies the reader's constraint.
 """
 
 from __future__ import annotations
@@ -13,30 +14,34 @@ from streamlog.schemas.json_schema.validation import is_multiple
 
 
 def stricter_reader_constraints(
-    reader: JsonSchemaNode, writer: tuple[JsonSchemaNode, ...], kind: str
+    reader: JsonSchemaNode, writer: tuple[JsonSchemaNode, ...], json_type: str
 ) -> Iterator[str]:
     """Yield the reader's constraints, such as "maximum 5", that the writer's schema does not imply.
 
-    Only the constraints on values of the JSON type `kind` are compared.
+    Only the constraints on values of the JSON type `json_type` are compared.
     """
-    if kind in SIZE_KEYWORDS:
-        minimum_keyword, maximum_keyword = SIZE_KEYWORDS[kind]
+    if json_type in SIZE_KEYWORDS:
+        minimum_keyword, maximum_keyword = SIZE_KEYWORDS[json_type]
         if reader.bounds.get(minimum_keyword):
             yield from _stricter_reader_bounds(reader, writer, minimum_keyword, 1)
         yield from _stricter_reader_bounds(reader, writer, maximum_keyword, -1)
-    if kind in ("integer", "number"):
+    if json_type in ("integer", "number"):
         yield from _stricter_reader_bounds(reader, writer, "minimum", 1, "exclusiveMinimum")
         yield from _stricter_reader_bounds(reader, writer, "maximum", -1, "exclusiveMaximum")
-        divisors = [part.multiple_of for part in writer if part.multiple_of]
-        divisors += [1] * (kind == "integer")
+        divisors = [writer_node.multiple_of for writer_node in writer if writer_node.multiple_of]
+        divisors += [1] * (json_type == "integer")
         if reader.multiple_of and not any(
             is_multiple(divisor, reader.multiple_of) for divisor in divisors
         ):
             yield f"multipleOf {short_repr(reader.multiple_of)}"
-    elif kind == "string" and reader.pattern:
+    elif json_type == "string" and reader.pattern:
         if all(not part.pattern or part.pattern.source != reader.pattern.source for part in writer):
             yield f"pattern {short_repr(reader.pattern.source)}"
-    elif kind == "array" and reader.unique_items and not any(part.unique_items for part in writer):
+    elif (
+        json_type == "array"
+        and reader.unique_items
+        and not any(part.unique_items for part in writer)
+    ):
         yield "uniqueItems"
 
 
@@ -60,7 +65,7 @@ def _stricter_reader_bounds(
     for reader_strictness, keyword in strictness(reader):
         if not any(
             writer_strictness >= reader_strictness
-            for part in writer
-            for writer_strictness, _ in strictness(part)
+            for writer_node in writer
+            for writer_strictness, _ in strictness(writer_node)
         ):
             yield f"{keyword} {short_repr(reader.bounds[keyword])}"

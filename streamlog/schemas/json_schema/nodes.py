@@ -1,4 +1,4 @@
-"""Links the subschemas of a document into a graph that has the same form for all drafts."""
+"""Compiles a JSON Schema document into a graph of `JsonSchemaNode`s, in one form for all drafts."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from streamlog.schemas.json_schema.patterns import PATTERNS_MAX, Re2Pattern
 from streamlog.schemas.limits import CHECK_STEPS_MAX, LimitExceeded, StepBudget
 
 VALUE_KINDS: Final = ("null", "boolean", "integer", "number", "string", "array", "object")
-"""The kinds of values. They do not overlap, so here "number" is a number with a fraction."""
+"""The JSON Schema type names. They do not overlap here, so "number" means a number with a fraction."""
 ALL_KINDS: Final = frozenset(VALUE_KINDS)
 SIZE_KEYWORDS: Final = {
     "string": ("minLength", "maxLength"),
@@ -44,7 +44,10 @@ class JsonSchemaNode:
 
     kinds: frozenset[str] = ALL_KINDS
     implied_kinds: frozenset[str] = frozenset()
-    """The kinds of value that the node's keywords apply to, which may be all that its author meant."""
+    """The JSON types that this subschema's keywords apply to, such as "string" for `maxLength`.
+
+    If the subschema has no `type`, its author may have meant to allow only these types.
+    """
     values: dict[str, Any] | None = None
     """The values of `enum` and `const`, by their `json_equality_key`."""
     has_default: bool = False
@@ -105,15 +108,15 @@ def compile_schema_graph(document: JsonSchemaDocument) -> tuple[JsonSchemaNode, 
 
     Return the root node, and the number of budget steps that one pass over all its keywords costs.
     """
-    linker = _SchemaGraphBuilder()
+    graph_builder = _SchemaGraphBuilder()
     try:
-        root = linker.node_for(document.root)
-        while linker.unfilled_nodes:
-            linker.fill_node(*linker.unfilled_nodes.pop())
+        root = graph_builder.node_for(document.root)
+        while graph_builder.unfilled_nodes:
+            graph_builder.fill_node(*graph_builder.unfilled_nodes.pop())
     except LimitExceeded as error:
         raise InvalidSchema(f"Linking the schema {error}. Simplify its patterns.") from None
-    linker.refuse_cycles()
-    return root, linker.steps_per_validation_pass
+    graph_builder.refuse_cycles()
+    return root, graph_builder.steps_per_validation_pass
 
 
 class _SchemaGraphBuilder:
@@ -121,7 +124,7 @@ class _SchemaGraphBuilder:
         self.unfilled_nodes: list[tuple[JsonSchemaNode, Subschema]] = []
         self.steps_per_validation_pass = 0
         self._nodes: dict[int, JsonSchemaNode] = {}
-        """The node of each JSON object, by the object's identity."""
+        """The compiled node of each subschema, keyed by the Python `id` of the subschema's JSON object."""
         self._subschema_by_node: dict[JsonSchemaNode, Subschema] = {}
         self._patterns: dict[str, Re2Pattern] = {}
         self._budget = StepBudget(CHECK_STEPS_MAX)
@@ -131,25 +134,27 @@ class _SchemaGraphBuilder:
 
         A subschema that is only a `$ref` gets the node of its target.
         """
-        aliases: dict[int, None] = {}
+        visited_source_ids: dict[int, None] = {}
         while (node := self._existing_node(subschema)) is None:
             source = subschema.source
-            if id(source) in aliases:
+            if id(source) in visited_source_ids:
                 raise _cycle_error(subschema)
             subschema.check_against_metaschema()  # A reference can point to a place that was not checked.
-            aliases[id(source)] = None
-            check_subschema_count(len(self._nodes) + len(aliases))
-            is_old = subschema.document.draft <= 7
-            is_alias = "$ref" in source and (
-                "default" not in source if is_old else source.keys() <= _REF_AND_ANNOTATIONS
+            visited_source_ids[id(source)] = None
+            check_subschema_count(len(self._nodes) + len(visited_source_ids))
+            is_draft_7_or_older = subschema.document.draft <= 7
+            is_only_ref = "$ref" in source and (
+                "default" not in source
+                if is_draft_7_or_older
+                else source.keys() <= _REF_AND_ANNOTATIONS
             )
-            if not is_alias:
+            if not is_only_ref:
                 node = JsonSchemaNode()
                 self._subschema_by_node[node] = subschema
                 self.unfilled_nodes.append((node, subschema))
                 break
             subschema = self._reference_target(subschema)
-        self._nodes.update(dict.fromkeys(aliases, node))
+        self._nodes.update(dict.fromkeys(visited_source_ids, node))
         self.steps_per_validation_pass += 1
         return node
 
@@ -209,9 +214,9 @@ class _SchemaGraphBuilder:
     ) -> None:
         for name in keywords.get("properties", ()):
             node.properties[name] = self.node_for(subschema.child("properties", name))
-        for source in keywords.get("patternProperties", ()):
-            child = self.node_for(subschema.child("patternProperties", source))
-            node.pattern_properties[self._compile_pattern(source, subschema)] = child
+        for pattern_source in keywords.get("patternProperties", ()):
+            child = self.node_for(subschema.child("patternProperties", pattern_source))
+            node.pattern_properties[self._compile_pattern(pattern_source, subschema)] = child
         node.other_properties = self._node_for_optional_keyword(
             subschema, keywords, "additionalProperties"
         )
@@ -240,21 +245,23 @@ class _SchemaGraphBuilder:
             for index in range(len(keywords.get(key, ())))
         ]
 
-    def _compile_pattern(self, source: str, subschema: Subschema) -> Re2Pattern:
-        if source not in self._patterns:
+    def _compile_pattern(self, pattern_source: str, subschema: Subschema) -> Re2Pattern:
+        if pattern_source not in self._patterns:
             if sum(pattern.expression_count for pattern in self._patterns.values()) >= PATTERNS_MAX:
                 raise subschema.invalid_schema_error(
                     f"there are more than the limit of {PATTERNS_MAX} patterns"
                 )
             try:
-                self._patterns[source] = Re2Pattern(source)
+                self._patterns[pattern_source] = Re2Pattern(pattern_source)
             except ValueError as error:
                 advice = "Use a simpler pattern, without backreferences or lookaround"
-                problem = f"the pattern {short_repr(source)} is not supported ({error}). {advice}"
+                problem = (
+                    f"the pattern {short_repr(pattern_source)} is not supported ({error}). {advice}"
+                )
                 raise subschema.invalid_schema_error(problem) from None
-            self._budget.spend(self._patterns[source].instruction_count)
-        self.steps_per_validation_pass += 1 + self._patterns[source].instruction_count // 16
-        return self._patterns[source]
+            self._budget.spend(self._patterns[pattern_source].instruction_count)
+        self.steps_per_validation_pass += 1 + self._patterns[pattern_source].instruction_count // 16
+        return self._patterns[pattern_source]
 
     def refuse_cycles(self) -> None:
         """Raise InvalidSchema if a subschema refers to itself without descending into the value.

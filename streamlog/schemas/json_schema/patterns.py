@@ -23,7 +23,7 @@ _TOKEN: Final = re.compile(
 )
 _JAVASCRIPT_WHITESPACE: Final = r"\t-\r\p{Z}\x{FEFF}"
 """The characters that JavaScript counts as whitespace. RE2's own class has only ASCII characters."""
-_WORK_PER_STEP: Final = 512
+_INSTRUCTION_BYTES_PER_STEP: Final = 512
 
 
 class Re2Pattern:
@@ -54,7 +54,7 @@ class Re2Pattern:
         encoded_text = text.encode(errors="surrogatepass")
         budget.spend(
             2 * len(self._compiled_expressions)
-            + self.instruction_count * len(encoded_text) // _WORK_PER_STEP
+            + self.instruction_count * len(encoded_text) // _INSTRUCTION_BYTES_PER_STEP
         )
         return all(
             (expression.search(encoded_text) is not None) == should_match
@@ -65,20 +65,20 @@ class Re2Pattern:
 def _tokenize(source: str) -> list[str]:
     """Split a pattern into tokens in RE2's syntax. A whole character class is one token."""
     tokens: list[str] = []
-    is_in_class = False
+    is_in_character_class = False
     for element in _TOKEN.findall(source):
-        if is_in_class:
+        if is_in_character_class:
             tokens[-1] += {"\\s": _JAVASCRIPT_WHITESPACE, "[": "\\["}.get(
                 element
             ) or _translate_unicode_escape(element)
-            is_in_class = element != "]"
+            is_in_character_class = element != "]"
         else:
             whitespace_classes = {
                 "\\s": f"[{_JAVASCRIPT_WHITESPACE}]",
                 "\\S": f"[^{_JAVASCRIPT_WHITESPACE}]",
             }
             tokens.append(whitespace_classes.get(element) or _translate_unicode_escape(element))
-            is_in_class = element == "["
+            is_in_character_class = element == "["
     return ["(?s:.)" if element == "[^]" else element for element in tokens]
 
 
@@ -97,20 +97,33 @@ def _split_lookaheads(tokens: list[str]) -> list[tuple[str, bool]]:
     Return each expression with True if a text must match it, or False if a text must not.
     """
     lookaheads = []
-    start = 1
+    next_group_index = 1
     depth = 0
     for index, element in enumerate(tokens):
         depth += element.startswith("(") - (element == ")")
         if depth == 0 and element == "|":
             return [("".join(tokens), True)]
-        if depth == 0 and index > start and tokens[0] == "^" and tokens[start] in ("(?=", "(?!"):
+        if (
+            depth == 0
+            and index > next_group_index
+            and tokens[0] == "^"
+            and tokens[next_group_index] in ("(?=", "(?!")
+        ):
             lookaheads.append(
-                (f"^(?:{''.join(tokens[start + 1 : index])})", tokens[start] == "(?=")
+                (
+                    f"^(?:{''.join(tokens[next_group_index + 1 : index])})",
+                    tokens[next_group_index] == "(?=",
+                )
             )
-            start = index + 1
-    if lookaheads and tokens[start : start + 1] in (["?"], ["*"], ["+"], ["{"]):
+            next_group_index = index + 1
+    if lookaheads and tokens[next_group_index : next_group_index + 1] in (
+        ["?"],
+        ["*"],
+        ["+"],
+        ["{"],
+    ):
         return [("".join(tokens), True)]
-    return [*lookaheads, ("".join(tokens[:1] + tokens[start:]), True)]
+    return [*lookaheads, ("".join(tokens[:1] + tokens[next_group_index:]), True)]
 
 
 def _compile_re2(text: str) -> Any:

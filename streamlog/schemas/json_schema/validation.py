@@ -1,4 +1,4 @@
-"""Checks a JSON value against a graph of subschemas, within a budget."""
+"""Validates a JSON value against a compiled JSON Schema, with a limit on the number of steps."""
 
 from __future__ import annotations
 
@@ -36,7 +36,10 @@ _STEPS_PER_DIVISION: Final = 8
 _STEPS_PER_FAILURE: Final = 5
 
 EvaluatedMembers = set[str | int]
-"""The properties or items of a value that some keyword has looked at."""
+"""The property names or item indexes of a JSON value that some schema keyword has evaluated.
+
+`unevaluatedProperties` and `unevaluatedItems` apply to the remaining ones.
+"""
 
 
 def json_type_of(value: Any) -> str:
@@ -59,10 +62,13 @@ class JsonValueValidator:
         return not isinstance(self._check_or_return_error(node, value, depth), InvalidPayload)
 
     def check(self, node: JsonSchemaNode, value: Any, depth: int = 0) -> EvaluatedMembers:
-        """Raise `InvalidPayload` unless the value is valid."""
+        """Validate a JSON value against a subschema, and return the properties or items that it evaluated.
+
+        Raises `InvalidPayload` if the value is not valid.
+        """
         self._budget.spend(1, depth)
-        kind = json_type_of(value)
-        if kind not in node.kinds:
+        json_type = json_type_of(value)
+        if json_type not in node.kinds:
             if not node.kinds:
                 raise InvalidPayload("is not allowed by the schema")
             omitted_type = "integer" if "number" in node.kinds else ""
@@ -79,26 +85,26 @@ class JsonValueValidator:
                 f"must be one of [{allowed_values_text}{ellipsis_suffix}], but it is {_describe_briefly(value)}"
             )
         if node.bounds:
-            _check_bounds(node, value, kind)
+            _check_bounds(node, value, json_type)
         evaluated_members: EvaluatedMembers = set()
-        if kind == "object":
+        if json_type == "object":
             self._check_object(node, value, evaluated_members, depth + 1)
-        elif kind == "array":
+        elif json_type == "array":
             self._check_array(node, value, evaluated_members, depth + 1)
-        elif kind == "string":
+        elif json_type == "string":
             if node.pattern and not node.pattern.matches(value, self._budget):
                 raise InvalidPayload(f"must match the pattern {short_repr(node.pattern.source)}")
-        elif node.multiple_of is not None and kind in ("integer", "number"):
+        elif node.multiple_of is not None and json_type in ("integer", "number"):
             self._budget.spend(_STEPS_PER_DIVISION)
             if not is_multiple(value, node.multiple_of):
                 raise InvalidPayload(f"must be a multiple of {short_repr(node.multiple_of)}")
         if node.all_of or node.any_of or node.one_of or node.negated or node.condition:
             self._check_combinators(node, value, evaluated_members, depth + 1)
-        if kind == "object" and node.unevaluated_properties:
+        if json_type == "object" and node.unevaluated_properties:
             self._check_unevaluated(
                 node.unevaluated_properties, value, value, evaluated_members, depth + 1
             )
-        elif kind == "array" and node.unevaluated_items:
+        elif json_type == "array" and node.unevaluated_items:
             self._check_unevaluated(
                 node.unevaluated_items, value, range(len(value)), evaluated_members, depth + 1
             )
@@ -113,25 +119,27 @@ class JsonValueValidator:
             self._budget.spend(_STEPS_PER_FAILURE)
             return error.with_traceback(None)
 
-    def _check_child(self, node: JsonSchemaNode, parent: Any, step: str | int, depth: int) -> None:
+    def _check_child(
+        self, node: JsonSchemaNode, parent: Any, key_or_index: str | int, depth: int
+    ) -> None:
         try:
-            self.check(node, parent[step], depth)
+            self.check(node, parent[key_or_index], depth)
         except InvalidPayload as error:
-            error.path.insert(0, step)
+            error.path.insert(0, key_or_index)
             raise
 
     def _check_unevaluated(
         self,
         node: JsonSchemaNode,
         value: Any,
-        steps: Any,
+        keys_or_indexes: Any,
         evaluated_members: EvaluatedMembers,
         depth: int,
     ) -> None:
-        for step in steps:
-            if step not in evaluated_members:
-                self._check_child(node, value, step, depth)
-                evaluated_members.add(step)
+        for key_or_index in keys_or_indexes:
+            if key_or_index not in evaluated_members:
+                self._check_child(node, value, key_or_index, depth)
+                evaluated_members.add(key_or_index)
 
     def _equality_key_within_budget(self, value: Any) -> str:
         key = json_equality_key(value)
@@ -233,10 +241,10 @@ class JsonValueValidator:
                 evaluated_members |= self.check(else_schema, value, depth)
 
 
-def _check_bounds(node: JsonSchemaNode, value: Any, kind: str) -> None:
-    if kind in SIZE_KEYWORDS:
+def _check_bounds(node: JsonSchemaNode, value: Any, json_type: str) -> None:
+    if json_type in SIZE_KEYWORDS:
         minimum_size, maximum_size = (
-            node.bounds.get(key, len(value)) for key in SIZE_KEYWORDS[kind]
+            node.bounds.get(key, len(value)) for key in SIZE_KEYWORDS[json_type]
         )
         if not minimum_size <= len(value) <= maximum_size:
             limit_text = (
@@ -245,9 +253,9 @@ def _check_bounds(node: JsonSchemaNode, value: Any, kind: str) -> None:
                 else f"at most {maximum_size}"
             )
             raise InvalidPayload(
-                f"must have {limit_text} {_SIZE_UNIT_BY_KIND[kind]}, but it has {len(value)}"
+                f"must have {limit_text} {_SIZE_UNIT_BY_KIND[json_type]}, but it has {len(value)}"
             )
-    elif kind in ("integer", "number"):
+    elif json_type in ("integer", "number"):
         for keyword, (is_within_bound, comparison_text) in _NUMBER_BOUNDS.items():
             if keyword in node.bounds and not is_within_bound(value, bound := node.bounds[keyword]):
                 raise InvalidPayload(
@@ -256,14 +264,14 @@ def _check_bounds(node: JsonSchemaNode, value: Any, kind: str) -> None:
 
 
 def _most_helpful_error(
-    keyword: str, children: list[JsonSchemaNode], errors: list[Any], kind: str
+    keyword: str, branches: list[JsonSchemaNode], errors: list[Any], json_type: str
 ) -> InvalidPayload:
     """Return the error to report for a value that matches no branch of an anyOf or oneOf.
 
     If exactly one branch allows the value's JSON type, that is the branch's own error.
     """
     same_type_errors: list[InvalidPayload] = [
-        error for child, error in zip(children, errors, strict=True) if kind in child.kinds
+        error for branch, error in zip(branches, errors, strict=True) if json_type in branch.kinds
     ]
     if len(same_type_errors) == 1:
         return same_type_errors[0]

@@ -27,18 +27,16 @@ class IncompatibilityMessages:
         names = ("the new schema", comparison.earlier_name)
         self._reader_name, self._writer_name = names if comparison.is_backward else reversed(names)
 
-    def describe_refused_type(self, path: FieldPath, kind: str) -> str:
-        return self.describe_refused_value(path, _PHRASE_BY_KIND[kind])
+    def describe_refused_type(self, path: FieldPath, json_type: str) -> str:
+        return self.describe_refused_value(path, _PHRASE_BY_KIND[json_type])
 
-    def describe_refused_value(self, path: FieldPath, value: str) -> str:
+    def describe_refused_value(self, path: FieldPath, value_text: str) -> str:
         advice = "Keep allowing that." if self._is_backward_check else "Keep refusing that."
-        return f"{_field_phrase(path)} may be {value} in {self._writer_name}, but not in {self._reader_name}. {advice}"
+        return f"{_field_phrase(path)} may be {value_text} in {self._writer_name}, but not in {self._reader_name}. {advice}"
 
-    def describe_stricter_rule(self, path: FieldPath, keyword: str) -> str:
+    def describe_stricter_rule(self, path: FieldPath, rule_text: str) -> str:
         advice = "Remove or loosen it." if self._is_backward_check else "Keep that rule."
-        problem = (
-            f"has a rule in {self._reader_name} that {self._writer_name} does not ensure: {keyword}"
-        )
+        problem = f"has a rule in {self._reader_name} that {self._writer_name} does not ensure: {rule_text}"
         return f"{_field_phrase(path)} {problem}. {advice}"
 
     def describe_newly_required(self, path: FieldPath) -> str:

@@ -65,19 +65,21 @@ class _EvolutionChecker:
             self._seen_message_pairs.add((reader.full_name, writer.full_name))
             self._message_pairs_to_compare.append((reader, writer))
 
-    def _compare_declared_messages(self, readers: Any, writers: Any) -> Iterator[str]:
-        self._comparison.budget.spend(len(writers))
-        for name, writer in sorted(writers.items()):
-            subject = f"The message '{shorten(writer.full_name)}'"
+    def _compare_declared_messages(
+        self, reader_messages: Any, writer_messages: Any
+    ) -> Iterator[str]:
+        self._comparison.budget.spend(len(writer_messages))
+        for name, writer in sorted(writer_messages.items()):
+            message_phrase = f"The message '{shorten(writer.full_name)}'"
             if is_map_entry(writer):
                 continue
-            if name in readers:
-                self._queue_message_comparison(readers[name], writer)
+            if name in reader_messages:
+                self._queue_message_comparison(reader_messages[name], writer)
             elif self._comparison.is_backward:
-                yield f"{subject} of {self._earlier_version_name} was removed. Keep it, because data may use it."
+                yield f"{message_phrase} of {self._earlier_version_name} was removed. Keep it, because data may use it."
             else:
                 yield (
-                    f"{subject} is not in {self._earlier_version_name}, which cannot read it. "
+                    f"{message_phrase} is not in {self._earlier_version_name}, which cannot read it. "
                     "Declare it in a referenced schema, or use a BACKWARD compatibility level."
                 )
 
@@ -108,9 +110,9 @@ class _EvolutionChecker:
 
     def _compare_fields(self, reader: Any, writer: Any) -> Iterator[str]:
         old_field, new_field = self._comparison.old_and_new(reader, writer)
-        is_number = _compatible_type_family(reader) not in ("string", "message", "group")
+        is_numeric_type = _compatible_type_family(reader) not in ("string", "message", "group")
         if not self._types_match(reader, writer) or (
-            is_number and is_repeated(reader) != is_repeated(writer)
+            is_numeric_type and is_repeated(reader) != is_repeated(writer)
         ):
             change = f"has the type {_format_type(old_field)} in {self._earlier_version_name}, but now {_format_type(new_field)}"
             yield f"{_field_phrase(new_field)} {change}. {_NEW_NUMBER_ADVICE}"
@@ -140,24 +142,24 @@ class _EvolutionChecker:
             return f"{_field_phrase(field)} is required, but not in {self._earlier_version_name}. Make it optional."
         return f"{_field_phrase(field)} is required in {self._earlier_version_name}, but it was removed. Keep it."
 
-    def _describe_lost_oneof_field(self, field: Any, oneof: str) -> str:
+    def _describe_lost_oneof_field(self, field: Any, oneof_name: str) -> str:
         if self._comparison.is_backward:
-            change = f"of {self._earlier_version_name} was removed from the oneof '{oneof}'"
+            change = f"of {self._earlier_version_name} was removed from the oneof '{oneof_name}'"
             return f"{_field_phrase(field)} {change}. Keep it, and mark it as deprecated."
         return (
-            f"{_field_phrase(field)} was added to the oneof '{oneof}', which {self._earlier_version_name} would read "
+            f"{_field_phrase(field)} was added to the oneof '{oneof_name}', which {self._earlier_version_name} would read "
             "as not set. Add it outside the oneof, or use a BACKWARD compatibility level."
         )
 
     def _check_merged_into_oneof(self, oneof: Any, writer_fields: Any) -> Iterator[str]:
         """Report fields that the writer can set together, but that share a oneof in the reader."""
-        fields_by_origin = {}
+        fields_by_writer_oneof = {}
         for field in oneof.fields:
             if field.number in writer_fields:
                 writer_oneof = writer_fields[field.number].containing_oneof
-                fields_by_origin[writer_oneof.name if writer_oneof else field.number] = field
-        if len(fields_by_origin) > 1:
-            first_field, second_field, *_ = fields_by_origin.values()
+                fields_by_writer_oneof[writer_oneof.name if writer_oneof else field.number] = field
+        if len(fields_by_writer_oneof) > 1:
+            first_field, second_field, *_ = fields_by_writer_oneof.values()
             version_name = (
                 "the new schema" if self._comparison.is_backward else self._earlier_version_name
             )

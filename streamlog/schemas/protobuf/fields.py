@@ -1,4 +1,4 @@
-"""Works with descriptors in the same way for all versions of the library."""
+"""Inspects Protobuf field and message descriptors in the same way for all `protobuf` library versions."""
 
 from __future__ import annotations
 
@@ -11,14 +11,16 @@ from google.protobuf.message import Message
 _LIBRARY_USES_LABEL: Final = not hasattr(FieldDescriptor, "is_repeated")
 
 
-def message_class(message: Any) -> Any:
+def message_class(message_descriptor: Any) -> Any:
     """Return a Python class for a Protobuf message's descriptor.
 
     The protobuf library's `GetMessageClass` also creates the classes of all fields, recursively, which
     overflows the stack for a long chain of messages. Here those are created only when they are used.
     """
     metaclass: Any = type(FieldDescriptorProto)
-    return metaclass(message.name, (Message,), {"DESCRIPTOR": message, "__module__": None})
+    return metaclass(
+        message_descriptor.name, (Message,), {"DESCRIPTOR": message_descriptor, "__module__": None}
+    )
 
 
 def is_repeated(field: Any) -> bool:

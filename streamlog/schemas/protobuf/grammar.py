@@ -105,16 +105,16 @@ class _Parser:
             raise tokens.error("the syntax must be proto2 or proto3")
         tokens.expect(";")
 
-    def _each_body_statement(self, owner: Any) -> Iterator[None]:
+    def _each_body_statement(self, descriptor: Any) -> Iterator[None]:
         """Step through a `{ … }` block, and yield at each statement for the caller to parse it.
 
-        Option statements are not yielded. They are parsed here, and added to the descriptor `owner`.
+        Option statements are not yielded. They are parsed here, and added to the descriptor `descriptor`.
         """
         self._tokens.expect("{")
         while not self._tokens.accept("}"):
             if self._tokens.kind == "end":
                 raise self._tokens.unexpected_token_error("'}'")
-            if not self._accept_option_statement(owner):
+            if not self._accept_option_statement(descriptor):
                 yield
 
     def _parse_message(self, message: DescriptorProto, depth: int) -> None:
@@ -130,10 +130,10 @@ class _Parser:
             elif tokens.accept("extend"):
                 self._parse_extend(message)
             elif tokens.accept("oneof"):
-                index = len(message.oneof_decl)
+                oneof_index = len(message.oneof_decl)
                 for _ in self._each_body_statement(message.oneof_decl.add(name=tokens.take_word())):
-                    self._parse_field(message.field.add(oneof_index=index))
-                if not message.field or not _is_in_oneof(message.field[-1], index):
+                    self._parse_field(message.field.add(oneof_index=oneof_index))
+                if not message.field or not _is_in_oneof(message.field[-1], oneof_index):
                     raise tokens.error("the oneof before this place needs at least one field")
             elif tokens.accept("reserved"):
                 self._parse_reserved(message, 1, FIELD_NUMBER_MAX, end_offset=1)
@@ -220,17 +220,17 @@ class _Parser:
             if tokens.kind != "number":
                 raise tokens.unexpected_token_error("a number")
             return sign + repr(float(tokens.take().rstrip("fF")))
-        name = FieldDescriptorProto.Type.Name(field.type)
-        bound = 1 << int(name[-2:])
-        if name.startswith(("TYPE_U", "TYPE_FIXED")):
-            return str(tokens.take_integer(0, bound - 1))
-        return str(tokens.take_integer(-bound // 2, bound // 2 - 1))
+        type_name = FieldDescriptorProto.Type.Name(field.type)
+        value_count = 1 << int(type_name[-2:])
+        if type_name.startswith(("TYPE_U", "TYPE_FIXED")):
+            return str(tokens.take_integer(0, value_count - 1))
+        return str(tokens.take_integer(-value_count // 2, value_count // 2 - 1))
 
-    def _parse_extend(self, owner: FileDescriptorProto | DescriptorProto) -> None:
+    def _parse_extend(self, enclosing_descriptor: FileDescriptorProto | DescriptorProto) -> None:
         extendee = self._tokens.take_dotted_name()
         self._tokens.expect("{")
         while not self._tokens.accept("}"):
-            self._parse_field(owner.extension.add(extendee=extendee))
+            self._parse_field(enclosing_descriptor.extension.add(extendee=extendee))
 
     def _parse_enum(self, enum: EnumDescriptorProto) -> None:
         tokens = self._tokens
@@ -266,20 +266,22 @@ class _Parser:
                 for _ in self._each_body_statement(method):
                     raise tokens.unexpected_token_error("'option' or '}'")
 
-    def _parse_reserved(self, owner: Any, minimum: int, maximum: int, *, end_offset: int) -> None:
-        """Parse a `reserved` statement, and add its names or number ranges to the descriptor `owner`.
+    def _parse_reserved(
+        self, descriptor: Any, minimum: int, maximum: int, *, end_offset: int
+    ) -> None:
+        """Parse a `reserved` statement, and add its names or number ranges to the descriptor `descriptor`.
 
         `end_offset` is 1 for a message, whose stored ranges have exclusive ends, and 0 for an enum.
         """
         tokens = self._tokens
         for _ in self._each_list_item():
             if tokens.kind in ("string", "word"):
-                owner.reserved_name.append(
+                descriptor.reserved_name.append(
                     tokens.take_word() if tokens.kind == "word" else tokens.take_string()
                 )
             else:
                 first_number, last_number = self._parse_range(minimum, maximum)
-                owner.reserved_range.add(start=first_number, end=last_number + end_offset)
+                descriptor.reserved_range.add(start=first_number, end=last_number + end_offset)
         tokens.expect(";")
 
     def _parse_extension_ranges(self, message: DescriptorProto) -> None:
@@ -311,17 +313,17 @@ class _Parser:
             yield from self._each_list_item()
             self._tokens.expect("]")
 
-    def _accept_option_statement(self, owner: Any) -> bool:
+    def _accept_option_statement(self, descriptor: Any) -> bool:
         """Read an option or an empty statement, if one is next."""
         if self._tokens.accept("option"):
-            self._parse_option(owner)
+            self._parse_option(descriptor)
             self._tokens.expect(";")
             return True
         return self._tokens.accept(";")
 
-    def _parse_option(self, owner: Any) -> None:
+    def _parse_option(self, descriptor: Any) -> None:
         tokens = self._tokens
-        option = owner.options.uninterpreted_option.add()
+        option = descriptor.options.uninterpreted_option.add()
         while not option.name or tokens.accept("."):
             if len(option.name) == NESTING_MAX:
                 raise tokens.error(f"an option's name exceeds the limit of {NESTING_MAX} parts")
@@ -345,20 +347,27 @@ class _Parser:
         """Consume an option's `{ … }` value, and return the text inside with normalized spacing."""
         tokens = self._tokens
         parts: list[str] = []
-        closers = ["}"]
+        expected_closing_brackets = ["}"]
         while True:
             if tokens.text in ("{", "<", "["):
-                closers.append({"{": "}", "<": ">", "[": "]"}[tokens.text])
-            elif tokens.text in ("}", ">", "]", "") and tokens.text != (closer := closers.pop()):
+                expected_closing_brackets.append({"{": "}", "<": ">", "[": "]"}[tokens.text])
+            elif tokens.text in ("}", ">", "]", "") and tokens.text != (
+                closer := expected_closing_brackets.pop()
+            ):
                 raise tokens.unexpected_token_error(f"'{closer}'")
-            if len(closers) > NESTING_MAX:
+            if len(expected_closing_brackets) > NESTING_MAX:
                 raise tokens.error(f"an option is nested deeper than the limit of {NESTING_MAX}")
             kind = tokens.kind
             text = tokens.take()
-            if not closers:
+            if not expected_closing_brackets:
                 return "".join(parts).strip()
-            is_joined = (kind, tokens.text) == ("word", ".") or (text, tokens.kind) == (".", "word")
-            parts.append(text if is_joined or text == "-" or tokens.text == ":" else f"{text} ")
+            is_within_dotted_name = (kind, tokens.text) == ("word", ".") or (text, tokens.kind) == (
+                ".",
+                "word",
+            )
+            parts.append(
+                text if is_within_dotted_name or text == "-" or tokens.text == ":" else f"{text} "
+            )
 
 
 def _is_in_oneof(field: FieldDescriptorProto, index: int) -> bool:

@@ -51,7 +51,7 @@ CONFLUENT_FILES: Final = {
         message Variant { bytes metadata = 1; bytes value = 2; }
     """,
 }
-"""The declarations that Confluent's serializers import without sending a reference."""
+"""The text of the .proto files that Confluent's serializers import without registering them, by name."""
 
 
 @dataclass(frozen=True, slots=True)

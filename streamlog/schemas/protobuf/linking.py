@@ -1,4 +1,7 @@
-"""Resolves the names in a file's descriptor, and checks the rules that the library leaves out."""
+"""Resolves the type names in a .proto file's descriptor, and validates the file.
+
+It checks the rules that the `protobuf` library leaves out, such as those for reserved numbers.
+"""
 
 from __future__ import annotations
 
@@ -77,26 +80,28 @@ class ProtoNameResolver:
                 self._declarations.setdefault(package, file)
                 package = package.rpartition(".")[0]
 
-    def find(self, name: str, scope: str, kinds: tuple[type, ...]) -> tuple[str, Any] | None:
+    def find(
+        self, name: str, scope: str, descriptor_classes: tuple[type, ...]
+    ) -> tuple[str, Any] | None:
         """Look up a name as it is used in `scope`, and return its full name and its declaration.
 
-        Return None unless the declaration is of one of the descriptor classes in `kinds`. The search
+        Return None unless the declaration is of one of the descriptor classes in `descriptor_classes`. The search
         goes outwards from `scope`, and stops at the first scope that declares the name's first part.
         """
         first_component, dot, _ = name.partition(".")
         while first_component and scope:
             self._budget.spend(1 + len(scope) // 64)
             declaration = self._declarations.get(f"{scope}.{first_component}")
-            if declaration is not None and (dot or isinstance(declaration, kinds)):
+            if declaration is not None and (dot or isinstance(declaration, descriptor_classes)):
                 break
             scope = scope.rpartition(".")[0]
         full_name = _join_name(scope, name) if first_component else name[1:]
         declaration = self._declarations.get(full_name)
-        return (full_name, declaration) if isinstance(declaration, kinds) else None
+        return (full_name, declaration) if isinstance(declaration, descriptor_classes) else None
 
-    def resolve_type(self, name: str, referrer: str, *kinds: type) -> tuple[str, Any]:
+    def resolve_type(self, name: str, referrer: str, *descriptor_classes: type) -> tuple[str, Any]:
         """Return the absolute name and the declaration of a type that a field or method names."""
-        name_and_declaration = self.find(name, referrer.rpartition(".")[0], kinds)
+        name_and_declaration = self.find(name, referrer.rpartition(".")[0], descriptor_classes)
         if name_and_declaration is None:
             advice = "Declare it, or import its file and add a reference to that schema"
             raise invalid_protobuf_error(
@@ -105,16 +110,16 @@ class ProtoNameResolver:
         return f".{name_and_declaration[0]}", name_and_declaration[1]
 
 
-def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
+def resolve_types(file: FileDescriptorProto, name_resolver: ProtoNameResolver) -> None:
     """Replace the type names in a file descriptor by full names, and mark fields as enum or message."""
     for name, declaration in iterate_declarations(file):
         if isinstance(declaration, FieldDescriptorProto):
             if declaration.type == declaration.TYPE_GROUP:
                 raise invalid_protobuf_error(f"'{name}'", GROUPS_UNSUPPORTED)
             if declaration.type_name:
-                kinds = (DescriptorProto, EnumDescriptorProto)
-                declaration.type_name, target = names.resolve_type(
-                    declaration.type_name, name, *kinds
+                descriptor_classes = (DescriptorProto, EnumDescriptorProto)
+                declaration.type_name, target = name_resolver.resolve_type(
+                    declaration.type_name, name, *descriptor_classes
                 )
                 is_message = isinstance(target, DescriptorProto)
                 declaration.type = declaration.TYPE_MESSAGE if is_message else declaration.TYPE_ENUM
@@ -124,14 +129,14 @@ def resolve_types(file: FileDescriptorProto, names: ProtoNameResolver) -> None:
                         f"'{name}'", "only a map field may have a map's entry as its type"
                     )
             if declaration.extendee:
-                declaration.extendee, _ = names.resolve_type(
+                declaration.extendee, _ = name_resolver.resolve_type(
                     declaration.extendee, name, DescriptorProto
                 )
         elif isinstance(declaration, MethodDescriptorProto):
-            declaration.input_type, _ = names.resolve_type(
+            declaration.input_type, _ = name_resolver.resolve_type(
                 declaration.input_type, name, DescriptorProto
             )
-            declaration.output_type, _ = names.resolve_type(
+            declaration.output_type, _ = name_resolver.resolve_type(
                 declaration.output_type, name, DescriptorProto
             )
 
@@ -140,7 +145,10 @@ def check_numbers_names_and_maps(file: FileDescriptorProto) -> None:
     """Raise InvalidSchema if a .proto file has duplicate or reserved numbers or names, or a bad map."""
     for name, declaration in iterate_declarations(file):
         if isinstance(declaration, DescriptorProto):
-            ranges = [(span.start, span.end) for span in declaration.reserved_range]
+            ranges = [
+                (number_range.start, number_range.end)
+                for number_range in declaration.reserved_range
+            ]
             ranges += [(span.start, span.end) for span in declaration.extension_range]
             _check_member_names_and_numbers(
                 name, declaration.field, ranges, declaration.reserved_name, aliases=False
@@ -163,7 +171,7 @@ def check_numbers_names_and_maps(file: FileDescriptorProto) -> None:
 
 
 def _check_member_names_and_numbers(
-    owner: str,
+    type_name: str,
     members: Iterable[Any],
     ranges: list[tuple[int, int]],
     reserved_names: Iterable[str],
@@ -171,19 +179,21 @@ def _check_member_names_and_numbers(
     aliases: bool,
 ) -> None:
     reserved_name_set = set(reserved_names)
-    spans = [(start, end, "a reserved or extension range") for start, end in ranges]
+    labelled_number_ranges = [
+        (start, end, "a reserved or extension range") for start, end in ranges
+    ]
     for member in members:
         if member.name in reserved_name_set:
             raise invalid_protobuf_error(
-                f"'{owner}.{member.name}'", "the name is reserved. Use another name"
+                f"'{type_name}.{member.name}'", "the name is reserved. Use another name"
             )
-        spans.append(
+        labelled_number_ranges.append(
             (member.number, member.number + 1, "a value" if aliases else f"'{member.name}'")
         )
-    for (_, end, first_label), (start, _, second_label) in pairwise(sorted(spans)):
+    for (_, end, first_label), (start, _, second_label) in pairwise(sorted(labelled_number_ranges)):
         if start < end and not first_label == second_label == "a value":
             problem = f"the number {start} belongs to both {first_label} and {second_label}. Use another number"
-            raise invalid_protobuf_error(f"'{owner}'", problem)
+            raise invalid_protobuf_error(f"'{type_name}'", problem)
 
 
 def _check_map_entry(name: str, entry: DescriptorProto) -> None:

@@ -26,7 +26,7 @@ from streamlog.schemas.protobuf.tokens import invalid_protobuf_error, quote_lite
 
 
 def interpret_options(
-    file: FileDescriptorProto, names: ProtoNameResolver, pool: DescriptorPool | None
+    file: FileDescriptorProto, name_resolver: ProtoNameResolver, pool: DescriptorPool | None
 ) -> None:
     """Convert a file descriptor's options from their parsed text to typed fields.
 
@@ -46,7 +46,7 @@ def interpret_options(
         try:
             for option in uninterpreted_options:
                 text = _to_text_format(
-                    option, name, names, interpreted_options, custom=pool is not None
+                    option, name, name_resolver, interpreted_options, custom=pool is not None
                 )
                 if text is None:
                     unknown_options.append(
@@ -68,7 +68,7 @@ def interpret_options(
 def _to_text_format(
     option: UninterpretedOption,
     scope: str,
-    names: ProtoNameResolver,
+    name_resolver: ProtoNameResolver,
     options: Message,
     *,
     custom: bool,
@@ -81,7 +81,9 @@ def _to_text_format(
     for part in option.name:
         if part.is_extension:
             name_and_declaration = (
-                names.find(part.name_part, scope, (FieldDescriptorProto,)) if custom else None
+                name_resolver.find(part.name_part, scope, (FieldDescriptorProto,))
+                if custom
+                else None
             )
             if name_and_declaration is None:
                 return None

@@ -1,4 +1,4 @@
-"""Writes a linked descriptor as a .proto file, in a layout like that of Confluent's registry.
+"""Writes a file descriptor with resolved type names as .proto text, in a layout like Confluent's.
 
 Messages always keep their order, because payloads select them by index.
 """
@@ -122,26 +122,30 @@ class _Printer:
     def _format_field(
         self,
         field: FieldDescriptorProto,
-        entry: DescriptorProto | None = None,
+        map_entry_type: DescriptorProto | None = None,
         *,
         in_oneof: bool = False,
     ) -> str:
-        is_implicit = field.label == field.LABEL_OPTIONAL and self._file.syntax not in (
+        can_omit_label = field.label == field.LABEL_OPTIONAL and self._file.syntax not in (
             "",
             "proto2",
         )
-        if entry is not None:
-            kind = f"map<{_type_name(entry.field[0])}, {_type_name(entry.field[1])}>"
-        elif in_oneof or (is_implicit and not field.proto3_optional):
-            kind = _type_name(field)
+        if map_entry_type is not None:
+            label_and_type = (
+                f"map<{_type_name(map_entry_type.field[0])}, {_type_name(map_entry_type.field[1])}>"
+            )
+        elif in_oneof or (can_omit_label and not field.proto3_optional):
+            label_and_type = _type_name(field)
         else:
-            kind = f"{_LABEL_NAMES[field.label]} {_type_name(field)}"
+            label_and_type = f"{_LABEL_NAMES[field.label]} {_type_name(field)}"
         options = format_options(field, self._pool)
         if field.HasField("json_name") and field.json_name != camel_case(field.name):
             options.insert(0, f"json_name = {quote_literal(field.json_name)}")
         if field.HasField("default_value"):
             options.insert(0, f"default = {_format_default(field)}")
-        return f"{kind} {field.name} = {field.number}{_format_bracketed_options(options)};"
+        return (
+            f"{label_and_type} {field.name} = {field.number}{_format_bracketed_options(options)};"
+        )
 
     def _format_enums(self, enums: Iterable[EnumDescriptorProto]) -> list[str]:
         lines = []
@@ -174,31 +178,31 @@ class _Printer:
         for method in service.method:
             request = "stream " * method.client_streaming + method.input_type
             response = "stream " * method.server_streaming + method.output_type
-            head = f"rpc {method.name} ({request}) returns ({response})"
+            rpc_signature = f"rpc {method.name} ({request}) returns ({response})"
             options = self._format_options(method)
-            lines += _format_block(head, options) if options else [f"{head};"]
+            lines += _format_block(rpc_signature, options) if options else [f"{rpc_signature};"]
         return _format_block(f"service {service.name}", self._format_options(service), lines)
 
-    def _format_reserved(self, owner: Any, maximum: int, *, end_offset: int) -> list[str]:
+    def _format_reserved(self, descriptor: Any, maximum: int, *, end_offset: int) -> list[str]:
         names = [
             str(name) if self._file.syntax == "editions" else quote_literal(name)
-            for name in owner.reserved_name
+            for name in descriptor.reserved_name
         ]
-        spans = [
-            _format_range(span.start, span.end - end_offset, maximum)
-            for span in self._sort_if_normalizing(owner.reserved_range, "start")
+        range_texts = [
+            _format_range(reserved_range.start, reserved_range.end - end_offset, maximum)
+            for reserved_range in self._sort_if_normalizing(descriptor.reserved_range, "start")
         ]
         return [
             f"reserved {name_or_range};"
-            for name_or_range in spans + (sorted(names) if self._normalize else names)
+            for name_or_range in range_texts + (sorted(names) if self._normalize else names)
         ]
 
     def _format_options(self, declaration: Any) -> list[str]:
         return [f"option {text};" for text in format_options(declaration, self._pool)]
 
-    def _sort_if_normalizing(self, descriptors: Iterable[Any], key: str) -> list[Any]:
+    def _sort_if_normalizing(self, descriptors: Iterable[Any], attribute_name: str) -> list[Any]:
         return (
-            sorted(descriptors, key=lambda descriptor: getattr(descriptor, key))
+            sorted(descriptors, key=lambda descriptor: getattr(descriptor, attribute_name))
             if self._normalize
             else list(descriptors)
         )
@@ -223,10 +227,10 @@ def _entry_types_printed_as_maps(
         if nested_message.options.map_entry
     }
     map_fields = [field for field in message.field if field.type_name in entry_types]
-    is_regular = all(
+    has_standard_entry_names = all(
         entry_types[field.type_name].name == map_entry_name(field.name) for field in map_fields
     )
-    return entry_types if is_regular and len(map_fields) == len(entry_types) else {}
+    return entry_types if has_standard_entry_names and len(map_fields) == len(entry_types) else {}
 
 
 def _type_name(field: FieldDescriptorProto) -> str:

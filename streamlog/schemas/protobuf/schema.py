@@ -35,8 +35,8 @@ from streamlog.schemas.protobuf.tokens import invalid_protobuf_error
 from streamlog.schemas.schema import CompatibilityCheckContext, Schema, SchemaType, check_size
 
 _FILE_NAME: Final = "default"
-"""The name of a schema's own file. A schema is the same whatever its file was called."""
-_DEFAULT_FIELDS_MAX: Final = 100_000
+"""The file name given to every Protobuf schema's descriptor, so its original name has no effect."""
+_EXTRA_STEPS_FOR_DEFAULT_FIELDS: Final = 100_000
 _BASE64: Final = re.compile(r"[A-Za-z0-9+/=\r\n]*+")
 
 
@@ -101,22 +101,22 @@ class ProtobufSchema(Schema):
 
     def decode(self, payload: bytes, *, native: bool = False) -> Any:
         # Fields with their default take no bytes, so even a short payload can have many.
-        budget = payload_budget(len(payload), extra=_DEFAULT_FIELDS_MAX)
+        budget = payload_budget(len(payload), extra=_EXTRA_STEPS_FOR_DEFAULT_FIELDS)
         try:
             return values.message_to_value(self._parse_payload(payload), budget, native=native)
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
 
-    def decode_message(self, payload: bytes, kind: Any) -> Any:
+    def decode_message(self, payload: bytes, generated_class: Any) -> Any:
         indexes, position = wire.read_message_indexes(payload)
         payload_descriptor = self._message_class_for_indexes(tuple(indexes)).DESCRIPTOR
-        expected_descriptor = kind.DESCRIPTOR
+        expected_descriptor = generated_class.DESCRIPTOR
         if payload_descriptor.full_name != expected_descriptor.full_name:
             raise InvalidPayload(
                 f"is a {shorten(payload_descriptor.full_name)}, not a {expected_descriptor.full_name}"
             )
         try:
-            message = kind.FromString(payload[position:])
+            message = generated_class.FromString(payload[position:])
         except DecodeError:
             raise InvalidPayload(f"is not a valid {expected_descriptor.full_name}") from None
         _check_required_fields(message)
@@ -140,12 +140,12 @@ class ProtobufSchema(Schema):
         if isinstance(value, Message):
             return self._encode_message(value)
         indexes = (0,) if message is None else self.message_indexes(message)
-        result = self._message_class_for_indexes(indexes)()
+        proto_message = self._message_class_for_indexes(indexes)()
         try:
-            values.fill_message(result, value, StepBudget(PAYLOAD_STEPS_MAX), native=native)
-            _check_required_fields(result)
+            values.fill_message(proto_message, value, StepBudget(PAYLOAD_STEPS_MAX), native=native)
+            _check_required_fields(proto_message)
             return wire.write_message_indexes(indexes) + bytes(
-                result.SerializeToString(deterministic=True)
+                proto_message.SerializeToString(deterministic=True)
             )
         except LimitExceeded as error:
             raise InvalidPayload(str(error)) from None
@@ -155,8 +155,10 @@ class ProtobufSchema(Schema):
     def _encode_message(self, message: Message) -> bytes:
         """Encode an instance of a generated class, which may come from another version of the schema."""
         _check_required_fields(message)
-        indexes = wire.write_message_indexes(self.message_indexes(message.DESCRIPTOR.full_name))
-        payload = indexes + message.SerializeToString(deterministic=True)
+        encoded_indexes = wire.write_message_indexes(
+            self.message_indexes(message.DESCRIPTOR.full_name)
+        )
+        payload = encoded_indexes + message.SerializeToString(deterministic=True)
         self.validate(payload)
         return payload
 
@@ -211,14 +213,14 @@ def _message_names(messages: Iterable[Any], prefix: str = "") -> Iterator[str]:
 def _link_descriptor(
     descriptor: FileDescriptorProto, imports: Mapping[str, LinkedProtoFile]
 ) -> DescriptorPool:
-    names = linking.ProtoNameResolver(
+    name_resolver = linking.ProtoNameResolver(
         [*visible_imports(descriptor, imports), descriptor], StepBudget(CHECK_STEPS_MAX)
     )
-    options.interpret_options(descriptor, names, None)
-    linking.resolve_types(descriptor, names)
+    options.interpret_options(descriptor, name_resolver, None)
+    linking.resolve_types(descriptor, name_resolver)
     linking.check_numbers_names_and_maps(descriptor)
     pool = linking.build_pool(descriptor, imports)
-    options.interpret_options(descriptor, names, pool)
+    options.interpret_options(descriptor, name_resolver, pool)
     return pool
 
 

@@ -149,8 +149,8 @@ def _field_named(descriptor: Any, name: Any, budget: StepBudget) -> Any:
 def _set_field(
     message: Any, field: Any, value: Any, budget: StepBudget, depth: int, has_python_types: bool
 ) -> None:
-    takes_null = field.message_type and field.message_type.full_name == "google.protobuf.Value"
-    if value is None and not takes_null:
+    accepts_null = field.message_type and field.message_type.full_name == "google.protobuf.Value"
+    if value is None and not accepts_null:
         return
     if (oneof := field.containing_oneof) and (
         conflicting_field_name := message.WhichOneof(oneof.name)
@@ -158,17 +158,22 @@ def _set_field(
         raise InvalidPayload(
             f"is in a oneof with '{conflicting_field_name}', so only one of them may be set"
         )
-    target = getattr(message, field.name)
+    field_container = getattr(message, field.name)
     if is_repeated(field):
-        _set_collection(target, field, value, budget, depth, has_python_types)
+        _set_collection(field_container, field, value, budget, depth, has_python_types)
     elif field.message_type:
-        fill_message(target, value, budget, depth + 1, native=has_python_types)
+        fill_message(field_container, value, budget, depth + 1, native=has_python_types)
     else:
         setattr(message, field.name, _convert_scalar(field, value, has_python_types))
 
 
 def _set_collection(
-    target: Any, field: Any, value: Any, budget: StepBudget, depth: int, has_python_types: bool
+    field_container: Any,
+    field: Any,
+    value: Any,
+    budget: StepBudget,
+    depth: int,
+    has_python_types: bool,
 ) -> None:
     key_field, item_field = field.message_type.fields if is_map(field) else (None, field)
     if not isinstance(value, Mapping if key_field else list | tuple):
@@ -176,26 +181,28 @@ def _set_collection(
             f"must be {'an object' if key_field else 'a list'}, but it is {short_repr(value)}"
         )
     budget.spend(len(value))
-    for step, element in value.items() if isinstance(value, Mapping) else enumerate(value):
+    for key_or_index, element in value.items() if isinstance(value, Mapping) else enumerate(value):
         try:
             if key_field and item_field.message_type:
                 fill_message(
-                    target[_convert_map_key(key_field, step)],
+                    field_container[_convert_map_key(key_field, key_or_index)],
                     element,
                     budget,
                     depth + 2,
                     native=has_python_types,
                 )
             elif key_field:
-                target[_convert_map_key(key_field, step)] = _convert_scalar(
+                field_container[_convert_map_key(key_field, key_or_index)] = _convert_scalar(
                     item_field, element, has_python_types
                 )
             elif item_field.message_type:
-                fill_message(target.add(), element, budget, depth + 1, native=has_python_types)
+                fill_message(
+                    field_container.add(), element, budget, depth + 1, native=has_python_types
+                )
             else:
-                target.append(_convert_scalar(item_field, element, has_python_types))
+                field_container.append(_convert_scalar(item_field, element, has_python_types))
         except InvalidPayload as error:
-            error.path.insert(0, str(step) if key_field else step)
+            error.path.insert(0, str(key_or_index) if key_field else key_or_index)
             raise
 
 

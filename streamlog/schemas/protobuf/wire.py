@@ -18,12 +18,12 @@ from streamlog.schemas.limits import DEPTH_MAX, LimitExceeded, StepBudget, paylo
 from streamlog.schemas.protobuf.fields import field_kind, is_repeated
 from streamlog.schemas.protobuf.grammar import FIELD_NUMBER_MAX
 
-_VARINT, _FIXED64, _SIZED, _GROUP_START, _GROUP_END, _FIXED32 = range(6)
+_VARINT, _FIXED64, _LENGTH_DELIMITED, _GROUP_START, _GROUP_END, _FIXED32 = range(6)
 _BYTES_BY_WIRE_TYPE: Final = {_FIXED64: 8, _FIXED32: 4}
 _WIRE_TYPES: Final = {
     **dict.fromkeys(("double", "fixed64", "sfixed64"), _FIXED64),
     **dict.fromkeys(("float", "fixed32", "sfixed32"), _FIXED32),
-    **dict.fromkeys(("string", "bytes", "message"), _SIZED),
+    **dict.fromkeys(("string", "bytes", "message"), _LENGTH_DELIMITED),
     "group": _GROUP_START,
 }
 _FIELDS_PER_STEP: Final = 8
@@ -36,13 +36,15 @@ def read_message_indexes(payload: bytes) -> tuple[list[int], int]:
     Return them, and the position at which the message itself begins.
     """
     try:
-        count, position = _read_varint(payload, 0, len(payload))
-        numbers = []
-        for _ in range(min(count // 2, DEPTH_MAX)):
-            number, position = _read_varint(payload, position, len(payload))
-            numbers.append(number)
-        if count // 2 <= DEPTH_MAX and not any(number & 1 for number in (count, *numbers)):
-            return [number // 2 for number in numbers] or [0], position
+        zigzag_count, position = _read_varint(payload, 0, len(payload))
+        zigzag_indexes = []
+        for _ in range(min(zigzag_count // 2, DEPTH_MAX)):
+            zigzag_number, position = _read_varint(payload, position, len(payload))
+            zigzag_indexes.append(zigzag_number)
+        if zigzag_count // 2 <= DEPTH_MAX and not any(
+            number & 1 for number in (zigzag_count, *zigzag_indexes)
+        ):
+            return [number // 2 for number in zigzag_indexes] or [0], position
     except InvalidPayload:
         pass
     raise InvalidPayload("does not start with valid message indexes")
@@ -52,21 +54,21 @@ def write_message_indexes(indexes: Sequence[int]) -> bytes:
     """Encode the message indexes with which a Protobuf payload starts."""
     output = bytearray()
     for index in [0] if list(indexes) == [0] else [len(indexes), *indexes]:
-        number = index * 2
-        while number > 127:
-            output.append(number & 127 | 128)
-            number >>= 7
-        output.append(number)
+        zigzag_number = index * 2
+        while zigzag_number > 127:
+            output.append(zigzag_number & 127 | 128)
+            zigzag_number >>= 7
+        output.append(zigzag_number)
     return bytes(output)
 
 
-def check_wire_format(message: Any, payload: bytes, position: int) -> None:
+def check_wire_format(message_descriptor: Any, payload: bytes, position: int) -> None:
     """Raise `InvalidPayload` unless the rest of the payload is a well-formed message.
 
     Fields with unknown numbers are allowed, as they are for any reader.
     """
     _WireChecker(payload, payload_budget(len(payload))).check_fields(
-        message, position, len(payload), 0
+        message_descriptor, position, len(payload), 0
     )
 
 
@@ -76,13 +78,18 @@ class _WireChecker:
         self._budget = budget
 
     def check_fields(
-        self, message: Any, position: int, end: int, depth: int, group: int = 0
+        self,
+        message_descriptor: Any,
+        position: int,
+        end: int,
+        depth: int,
+        group_field_number: int = 0,
     ) -> int:
         """Validate the encoded fields of a message up to `end`, and return the position after them.
 
-        If `group` is the field number of a proto2 group, stop at that group's end tag instead.
+        If `group_field_number` is the field number of a proto2 group, stop at that group's end tag instead.
         """
-        fields_by_number = message.fields_by_number if message else {}
+        fields_by_number = message_descriptor.fields_by_number if message_descriptor else {}
         try:
             self._budget.spend(len(fields_by_number) // _FIELDS_PER_STEP if depth else 0, depth)
         except LimitExceeded as error:
@@ -91,19 +98,19 @@ class _WireChecker:
             tag, position = _read_varint(self._payload, position, end)
             field_number = tag >> 3
             wire_type = tag & 7
-            if group and (field_number, wire_type) == (group, _GROUP_END):
+            if group_field_number and (field_number, wire_type) == (group_field_number, _GROUP_END):
                 return position
             if not 0 < field_number <= FIELD_NUMBER_MAX or wire_type in (_GROUP_END, 6, 7):
                 raise InvalidPayload(f"has the invalid tag {tag}")
             field = fields_by_number.get(field_number)
-            if field is None and message and message.extension_ranges:
-                field = _find_extension(message, field_number)
+            if field is None and message_descriptor and message_descriptor.extension_ranges:
+                field = _find_extension(message_descriptor, field_number)
             try:
                 position = self._check_value(field, field_number, wire_type, position, end, depth)
             except InvalidPayload as error:
                 error.path.insert(0, field.name if field else f"number {field_number}")
                 raise
-        if group:
+        if group_field_number:
             raise InvalidPayload(_TRUNCATED_PROBLEM)
         return position
 
@@ -112,7 +119,10 @@ class _WireChecker:
     ) -> int:
         type_name = field_kind(field) if field else ""
         expected_wire_type = _WIRE_TYPES.get(type_name, _VARINT) if field else wire_type
-        is_packed = wire_type == _SIZED and expected_wire_type not in (_SIZED, _GROUP_START)
+        is_packed = wire_type == _LENGTH_DELIMITED and expected_wire_type not in (
+            _LENGTH_DELIMITED,
+            _GROUP_START,
+        )
         if wire_type != expected_wire_type and not (is_packed and is_repeated(field)):
             raise InvalidPayload(
                 f"has the wire type {wire_type}, which does not fit its {type_name} type"
@@ -144,9 +154,9 @@ class _WireChecker:
         return value_end
 
 
-def _find_extension(message: Any, number: int) -> Any:
+def _find_extension(message_descriptor: Any, field_number: int) -> Any:
     try:
-        return message.file.pool.FindExtensionByNumber(message, number)
+        return message_descriptor.file.pool.FindExtensionByNumber(message_descriptor, field_number)
     except KeyError:
         return None
 

@@ -33,11 +33,20 @@ from streamlog.storage.segments.transactions import LogTransactions
 
 READ_BYTES: Final = 256 << 10
 READS_PER_SECOND: Final = 256
-"""If a pass's rate allows more reads than this, it reads larger chunks. Each read has a fixed cost."""
+"""The number of reads per second above which the log cleaner reads larger chunks instead.
+
+Each read has a fixed cost, so a high rate limit is better spent on fewer, larger reads.
+"""
 TOUCH_BYTES: Final = 2 << 20
-"""The memory of the key map is allocated in steps of this size, so that producers are not delayed."""
-FILES_MAX: Final = 1_000
-"""A history has about this many files at most. If necessary, they are larger than segments."""
+"""How many bytes of the cleaner's map from keys to offsets are allocated at a time.
+
+Allocating the whole map at once would delay producers.
+"""
+HISTORY_FILE_COUNT_MAX: Final = 1_000
+"""The approximate maximum number of files that hold one replica's compacted records.
+
+To stay within it, the cleaner makes the files larger than segments if necessary.
+"""
 FILE_BYTES_MAX: Final = 1 << 30
 
 
@@ -55,9 +64,9 @@ class CleaningSettings:
     """The zstd level, or 0 to leave uncompressed records uncompressed."""
     map_bytes: int
     secret: bytes
-    """Sixteen random bytes, so that nobody can choose keys whose digests collide."""
+    """Sixteen random bytes that seed the hash of record keys, so that nobody can craft collisions."""
     bytes_per_second: int = 0
-    """The rate that `CleaningPacer` keeps to, or 0 if it is not known."""
+    """The log cleaner's rate limit, which `CleaningPacer` enforces, or 0 if it is not known."""
 
 
 class CleaningPacer(Protocol):
@@ -89,9 +98,9 @@ def is_cleaning_due(records: StoredRecords, order: CleaningOrder) -> bool:
 def is_compaction_due(records: StoredRecords, order: CleaningOrder) -> bool:
     """Return whether this replica has yet to remove old values or tombstones that the order covers."""
     history = records.history
-    tombstone = history.first_tombstone
+    first_tombstone_offset = history.first_tombstone
     return max(history.manifest.compacted_below, order.start) < order.compact_below or (
-        tombstone is not None and tombstone < order.tombstones_below
+        first_tombstone_offset is not None and first_tombstone_offset < order.tombstones_below
     )
 
 
@@ -132,9 +141,10 @@ class CleaningPass:
         pace: CleaningPacer,
         transactions: LogTransactions | None,
     ) -> None:
-        """Prepare the pass. `order` must be committed, and a checkpoint must cover its `rewrite_below`.
+        """Prepare one run of the log cleaner over a replica's records.
 
-        No transaction in `transactions` may be open below that position. The pass skips the records of
+        `order` must be committed, and a checkpoint must cover the log up to `order.rewrite_below`. No
+        transaction in `transactions` may be open below that position. The cleaner skips the records of
         aborted transactions, so those records never replace older values and never reach the history.
         """
         self._records = records
@@ -171,13 +181,15 @@ class CleaningPass:
         end = order.rewrite_below
         if key_map_end < order.compact_below:
             end = records.creation.first_position(key_map_end)
-        rules = Rules(self._start, key_map, min(order.tombstones_below, key_map_end), erasures)
+        removal_rules = Rules(
+            self._start, key_map, min(order.tombstones_below, key_map_end), erasures
+        )
         for source_files in self._group_files_to_merge(
             await self._list_source_files(offset_at(end))
         ):
-            if not await self._may_skip_rewrite(source_files, rules, key_map_end):
+            if not await self._may_skip_rewrite(source_files, removal_rules, key_map_end):
                 await self._replace_sources(
-                    source_files, await self._rewrite_sources(source_files, rules)
+                    source_files, await self._rewrite_sources(source_files, removal_rules)
                 )
         end = max(end, history.manifest.end)
         manifest = replace(
@@ -191,16 +203,16 @@ class CleaningPass:
         end = self._cleaning_order.compact_below
         if offset >= end:
             return None, max(self._history.manifest.compacted_below, end)
-        keys = KeyMap(self._settings.map_bytes, offset, end, self._settings.secret)
+        key_map = KeyMap(self._settings.map_bytes, offset, end, self._settings.secret)
         # The first keys would make the system provide the whole table at once, and delay producers.
-        for begin in range(0, keys.table_bytes - TOUCH_BYTES, TOUCH_BYTES):
-            await self._worker.run(partial(keys.table.touch, begin, TOUCH_BYTES))
+        for table_offset_bytes in range(0, key_map.table_bytes - TOUCH_BYTES, TOUCH_BYTES):
+            await self._worker.run(partial(key_map.table.touch, table_offset_bytes, TOUCH_BYTES))
             await self._pacer(TOUCH_BYTES, is_read=False)
-        while offset < end and not keys.is_full:
+        while offset < end and not key_map.is_full:
             offset = await self._worker.run(
-                partial(keys.add, await self._read_frames(offset, end), offset)
+                partial(key_map.add, await self._read_frames(offset, end), offset)
             )
-        return keys, min(offset, end)
+        return key_map, min(offset, end)
 
     async def _list_source_files(self, end: Offset) -> list[_SourceFile]:
         """Return the files to clean: the history's, then the segments' uncleaned parts below `end`."""
@@ -210,14 +222,20 @@ class CleaningPass:
             times_ms = info.created_at_ms, info.max_timestamp_ms
             sources.append(_SourceFile(info.base, info.end, info.size_bytes, *times_ms, file))
         offset_at = self._records.creation.offset_at
-        base = max(self._history.end_offset, self._start)
+        source_base_offset = max(self._history.end_offset, self._start)
         for segment in list(self._records.segments.segments):
-            if (stop := min(offset_at(Position(segment.end)), end)) > base:
+            if (
+                source_end_offset := min(offset_at(Position(segment.end)), end)
+            ) > source_base_offset:
                 if segment.max_timestamp_ms is None:
                     await segment.load_index()
                 times_ms = segment.created_at_ms, segment.max_timestamp_ms or NO_TIMESTAMP
-                sources.append(_SourceFile(base, stop, segment.size, *times_ms, None))
-                base = stop
+                sources.append(
+                    _SourceFile(
+                        source_base_offset, source_end_offset, segment.size, *times_ms, None
+                    )
+                )
+                source_base_offset = source_end_offset
         return sources
 
     @property
@@ -227,32 +245,38 @@ class CleaningPass:
 
     @property
     def _target_file_bytes(self) -> int:
-        target_bytes = max(self._settings.file_bytes, 2 * self._history.size_bytes // FILES_MAX)
+        target_bytes = max(
+            self._settings.file_bytes, 2 * self._history.size_bytes // HISTORY_FILE_COUNT_MAX
+        )
         return min(target_bytes, FILE_BYTES_MAX)
 
     def _group_files_to_merge(self, sources: Sequence[_SourceFile]) -> Iterator[list[_SourceFile]]:
         """Yield lists of adjacent source files. Each list is to be merged into one file."""
-        group: list[_SourceFile] = []
+        files_to_merge: list[_SourceFile] = []
         size_bytes = 0
-        file_bytes = self._target_file_bytes
-        age_ms = self._settings.file_age_ms
+        target_file_bytes = self._target_file_bytes
+        max_age_difference_ms = self._settings.file_age_ms
         for source in sources:
-            if group and (
-                size_bytes + source.size_bytes > file_bytes
+            if files_to_merge and (
+                size_bytes + source.size_bytes > target_file_bytes
                 # Do not write a large file again only to add a little to it.
-                or size_bytes > max(file_bytes // 8, 4 * source.size_bytes)
-                or (age_ms is not None and source.created_at_ms - group[0].created_at_ms > age_ms)
+                or size_bytes > max(target_file_bytes // 8, 4 * source.size_bytes)
+                or (
+                    max_age_difference_ms is not None
+                    and source.created_at_ms - files_to_merge[0].created_at_ms
+                    > max_age_difference_ms
+                )
             ):
-                yield group
-                group = []
+                yield files_to_merge
+                files_to_merge = []
                 size_bytes = 0
-            group.append(source)
+            files_to_merge.append(source)
             size_bytes += source.size_bytes
-        if group:
-            yield group
+        if files_to_merge:
+            yield files_to_merge
 
     async def _may_skip_rewrite(
-        self, source_files: Sequence[_SourceFile], rules: Rules, key_map_end: Offset
+        self, source_files: Sequence[_SourceFile], removal_rules: Rules, key_map_end: Offset
     ) -> bool:
         """Return whether cleaning would leave these files as they are.
 
@@ -262,29 +286,29 @@ class CleaningPass:
         if len(source_files) > 1 or file is None:
             return False
         tombstone_offset = file.info.first_tombstone
-        if tombstone_offset is not None and tombstone_offset < rules.tombstones_below:
+        if tombstone_offset is not None and tombstone_offset < removal_rules.tombstones_below:
             return False
-        if not rules.erasures and (rules.keys is None or offset >= key_map_end):
+        if not removal_rules.erasures and (removal_rules.keys is None or offset >= key_map_end):
             return True
         checked_end: Offset | None = offset
         while checked_end is not None and checked_end < end:
             frames = await self._read_frames(checked_end, end)
-            checked_end = await self._worker.run(partial(rules.end_if_all_kept, frames))
+            checked_end = await self._worker.run(partial(removal_rules.end_if_all_kept, frames))
         return checked_end is not None
 
     async def _rewrite_sources(
-        self, group: Sequence[_SourceFile], rules: Rules
+        self, source_files: Sequence[_SourceFile], removal_rules: Rules
     ) -> list[HistoryFile]:
         """Write the surviving records of these files to one or more new history files."""
-        files: list[HistoryFile] = []
-        offset = max(group[0].base, self._start)
-        end = group[-1].end
+        new_files: list[HistoryFile] = []
+        offset = max(source_files[0].base, self._start)
+        end = source_files[-1].end
         identity = self._records.segments.directory.identity
-        level = self._settings.compression_level
-        newest_ms = max(source.newest_ms for source in group)
+        compression_level = self._settings.compression_level
+        newest_ms = max(source.newest_ms for source in source_files)
         while offset < end:
-            rewriter = Rewriter(rules, identity, offset, level)
-            writer = self._history.new_file(offset, group[0].created_at_ms)
+            rewriter = Rewriter(removal_rules, identity, offset, compression_level)
+            writer = self._history.new_file(offset, source_files[0].created_at_ms)
             while rewriter.end < end and writer.size_bytes < self._target_file_bytes:
                 frames = await self._read_frames(rewriter.end, end)
                 await self._write_frames(
@@ -292,11 +316,11 @@ class CleaningPass:
                 )
             await self._write_frames(writer, await self._worker.run(rewriter.finish))
             async with self._history.locked_for_change():
-                files.append(await writer.finish(rewriter.first_tombstone, newest_ms))
+                new_files.append(await writer.finish(rewriter.first_tombstone, newest_ms))
             offset = writer.end
             self.removed_record_count = self.removed_record_count + rewriter.removed_record_count
         invariant(offset == end, "a source ends where a batch does", offset=offset, end=end)
-        return files
+        return new_files
 
     async def _replace_sources(
         self, source_files: Sequence[_SourceFile], new_files: Sequence[HistoryFile]
@@ -307,22 +331,22 @@ class CleaningPass:
         end = source_files[-1].end
         earlier_files = [file for file in self._retained_files if file.info.end <= base]
         later_files = [file for file in history.files if file.info.base >= end]
-        position = max(history.manifest.end, self._records.creation.first_position(end))
-        manifest = replace(history.manifest, start=self._deleted_below, end=position)
+        history_end_position = max(history.manifest.end, self._records.creation.first_position(end))
+        manifest = replace(history.manifest, start=self._deleted_below, end=history_end_position)
         await history.commit(manifest, [*earlier_files, *new_files, *later_files])
         await history.remove_unlisted_files()
 
     async def _read_frames(self, offset: Offset, end: Offset) -> bytes:
-        position = self._records.creation.first_position(end)
+        end_position = self._records.creation.first_position(end)
         frames = await self._records.read_local(
-            offset, position, self._read_size_bytes, self._transactions
+            offset, end_position, self._read_size_bytes, self._transactions
         )
-        cost = cleaning_cost_bytes(frames)
+        cost_bytes = cleaning_cost_bytes(frames)
         self._read_size_bytes = READ_BYTES
-        if cost == len(frames):  # If they were compressed, one call could not handle more.
+        if cost_bytes == len(frames):  # If they were compressed, one call could not handle more.
             allowed_bytes = self._settings.bytes_per_second // READS_PER_SECOND
             self._read_size_bytes = max(READ_BYTES, min(allowed_bytes, BYTES_PER_CALL))
-        await self._pacer(cost)
+        await self._pacer(cost_bytes)
         return frames
 
     async def _write_frames(self, writer: HistoryFileWriter, frames: bytes) -> None:

@@ -36,7 +36,7 @@ class CapturedGroupState:
     """The state of a Raft group as a checkpoint stores it."""
 
     lsn: int
-    """The LSN of the last journal frame that is covered."""
+    """The LSN of the last journal frame whose changes this state includes."""
     end: Position
     """The offset up to which the segment files are fsynced."""
     message: bytes
@@ -125,7 +125,7 @@ class GroupStateCapturer:
         return durable_end, matching_writes[0]
 
     def _build_checkpoint_message(
-        self, state: RaftGroupState, durable: SegmentCheckpoint | None, lsn: int
+        self, state: RaftGroupState, segment_checkpoint: SegmentCheckpoint | None, lsn: int
     ) -> storage_pb2.GroupCheckpoint:
         message = storage_pb2.GroupCheckpoint(
             creation=group_creation_to_proto(self._creation),
@@ -135,10 +135,10 @@ class GroupStateCapturer:
             start=log_position_to_proto(state.start),
             memberships=storage_codec.encode_memberships(state.memberships),
             terms=storage_codec.encode_terms(state.terms),
-            needs_install=durable is None,
+            needs_install=segment_checkpoint is None,
             log_starts=storage_codec.encode_log_starts(state.log_starts),
             lost=state.lost,
         )
-        if durable is not None:
-            segment_checkpoint_to_proto(durable, message.durable)
+        if segment_checkpoint is not None:
+            segment_checkpoint_to_proto(segment_checkpoint, message.durable)
         return message

@@ -34,8 +34,10 @@ from streamlog.storage.store_settings import StoreSettings
 ResultT = TypeVar("ResultT")
 
 REPAIR_TIMEOUT_S: Final = 30.0
-"""How long to wait for the repair of files that are damaged where they must be cut. After that the
-node stops. Until then, appended entries stay in the journal, and no checkpoint shortens it.
+"""How long to wait for the repair of segment files whose damage prevents a log truncation.
+
+After that the node stops. Until then, appended entries stay in the journal, and no checkpoint
+shortens the journal.
 """
 
 
@@ -127,10 +129,13 @@ class SegmentFileWorker:
         self._is_working = False
         self._jobs: list[_QueuedJob] = []
         self._job_arrived: asyncio.Future[None] | None = None
-        """Wakes the task while it waits for a job that may run before a cut."""
+        """Wakes the worker while it waits for a job that can repair damaged files before a truncation."""
         self._truncate_failing_since_s: float | None = None
-        """When a cut first failed because of damaged files."""
-        self._pending_truncations = 0
+        """When damage to the segment files first made a truncation fail, in the event loop's time.
+
+        It is None if no truncation is failing.
+        """
+        self._undurable_truncation_count = 0
         self._is_write_requested = False
         self._failure: StorageFailed | None = None
 
@@ -152,11 +157,11 @@ class SegmentFileWorker:
 
         Return the callback that resumes the work.
         """
-        self._pending_truncations += 1
+        self._undurable_truncation_count += 1
         return self._on_truncation_durable
 
     def _on_truncation_durable(self) -> None:
-        self._pending_truncations -= 1
+        self._undurable_truncation_count -= 1
         self._wake_repair_job_waiter()
         self.start_work_if_needed()
 
@@ -194,7 +199,7 @@ class SegmentFileWorker:
         self._wake_repair_job_waiter()
 
     def _has_work(self) -> bool:
-        if self._pending_truncations:
+        if self._undurable_truncation_count:
             return False
         if self._jobs or self._queue.has_direct_appends:
             return True
@@ -268,7 +273,9 @@ class SegmentFileWorker:
         """
         while self._failure is None:
             allowed_jobs = (
-                [] if self._pending_truncations else [job for job in self._jobs if job.before_cut]
+                []
+                if self._undurable_truncation_count
+                else [job for job in self._jobs if job.before_cut]
             )
             if allowed_jobs:
                 self._jobs.remove(allowed_jobs[0])

@@ -131,7 +131,10 @@ class GroupLog:
         )
         self._records: StoredRecords | None = None
         self._incoming_history: ReplicaHistory | None = None
-        """The history of the latest install. It must not be written once the log is deleted."""
+        """The history that the latest snapshot install receives from the leader, if there was an install.
+
+        It must not be written once the log is deleted.
+        """
         self.orders: Sequence[CleaningOrder] = ()
         """The log's cleaning orders, committed or not. Most logs never have one."""
         if segments is not None:
@@ -291,7 +294,10 @@ class GroupLog:
         self._append_to_one_segment(write, frames, entries)
 
     def _append_to_one_segment(
-        self, write: WriteSequence | None, frames: Sequence[bytes], entries: Sequence[EntryMeta]
+        self,
+        write_sequence: WriteSequence | None,
+        frames: Sequence[bytes],
+        entries: Sequence[EntryMeta],
     ) -> None:
         """Append entries that all go to one segment, and queue the write that makes them durable."""
         segments = self.segment_log
@@ -320,20 +326,20 @@ class GroupLog:
         if size_bytes >= self._direct_append_bytes_min:
             direct_append = DirectAppend(frames, entries, previous_end, location)
             self._submit_write(
-                GroupWrite(write, (), direct=direct_append, on_durable=request_purge)
+                GroupWrite(write_sequence, (), direct=direct_append, on_durable=request_purge)
             )
             self._file_worker.start_work_if_needed()
         else:
             journal_frames = build_append_frames(
                 group_id, frames, entries, previous_end, self._frame_bytes_max
             )
-            self._submit_write(GroupWrite(write, journal_frames, on_durable=request_purge))
+            self._submit_write(GroupWrite(write_sequence, journal_frames, on_durable=request_purge))
         self._file_worker.on_appended()
 
     def _has_erasure_from(self, position: Position) -> bool:
         """Return whether a cleaning order at or above the position erases keys."""
-        newer = takewhile(lambda order: order.position >= position, reversed(self.orders))
-        return any(order.erasure for order in newer)
+        newer_orders = takewhile(lambda order: order.position >= position, reversed(self.orders))
+        return any(order.erasure for order in newer_orders)
 
     def truncate(self, write: WriteSequence, end: Position) -> None:
         invariant(
@@ -374,14 +380,16 @@ class GroupLog:
         if self._segments is not None and start > self._start.requested_start.end:
             self._request_log_start(start)
 
-    async def save_snapshot(self, snapshot_end: LogPosition, data: bytes) -> None:
+    async def save_snapshot(self, snapshot_end: LogPosition, snapshot_bytes: bytes) -> None:
         segments = self.segment_log
-        await self._snapshot.save(self._generation, snapshot_end, data)
+        await self._snapshot.save(self._generation, snapshot_end, snapshot_bytes)
         if self._segments is not segments:
             return  # An install replaced the log meanwhile, with a newer snapshot.
         self._snapshot.on_replaced()
-        bases = [segment.base for segment in segments.segments]
-        start = Position(max((base for base in bases if base <= snapshot_end.end), default=0))
+        segment_bases = [segment.base for segment in segments.segments]
+        start = Position(
+            max((base for base in segment_bases if base <= snapshot_end.end), default=0)
+        )
         if start > self._start.requested_start.end:
             self._request_log_start(start)
             await self._host.checkpoint_now()
@@ -456,13 +464,13 @@ class GroupLog:
         unchanged in those cases.
         """
         segments = self.segment_log
-        damage = self._damage
+        damage_reports = self._damage
         group_id = self._creation.group_id
         segment = await self._file_worker.run_exclusively(
             partial(segments.begin_repair, start), before_cut=True
         )
         if segment is None or self._segments is not segments:
-            damage.clear_damage(group_id, start, repaired=False)
+            damage_reports.clear_damage(group_id, start, repaired=False)
             return False
         size_bytes = await segment.download_repair_copy(fetch)
 
@@ -470,35 +478,37 @@ class GroupLog:
             return self._segments is segments and await segments.finish_repair(segment, size_bytes)
 
         was_replaced = await self._file_worker.run_exclusively(replace, before_cut=True)
-        damage.clear_damage(group_id, start, repaired=was_replaced)
+        damage_reports.clear_damage(group_id, start, repaired=was_replaced)
         self._start.move_in_background()  # Moving the start may have waited for this repair.
         return was_replaced
 
     # For the cleaner.
 
     async def begin_cleaning(
-        self, order: CleaningOrder, settings: CleaningSettings, pace: CleaningPacer
+        self, order: CleaningOrder, settings: CleaningSettings, pacer: CleaningPacer
     ) -> CleaningPass:
-        """Return a cleaning pass for a committed order that reaches into no open transaction.
+        """Return a `CleaningPass`, the object that carries out a cleaning order on this replica.
 
-        A checkpoint is taken first, unless one already covers the entries to clean. Otherwise, after a
-        crash that damages the journal, the Raft log could end below its history. Raises StorageFailed.
+        The order must be committed, and must not cover records of an open transaction. A checkpoint is
+        taken first, unless one already covers the entries to clean. Otherwise, after a crash that damages
+        the journal, the Raft log could end below its history. Raises StorageFailed.
         """
         records = self.records
         transactions = records.transactions
         if self._start.checkpointed_end < order.rewrite_below:
             await self._host.checkpoint_now()
-        return CleaningPass(records, order, settings, self._host, pace, transactions)
+        return CleaningPass(records, order, settings, self._host, pacer, transactions)
 
     def release_cleaned_segments(self) -> None:
         """Drop the Raft log's entries that the cleaner has already rewritten into the history."""
         self.log_start_committed(self.records.history.manifest.end)
 
     async def release_tiered_files(self, order: CleaningOrder, end: Offset) -> None:
-        """Drop the local files below `end`, because the committed `order` put them in the object store.
+        """Drop the local files below the offset `end`, whose records are now in the object store.
 
-        Only whole files are dropped. A checkpoint must cover the order first. Otherwise a crash could
-        leave a log that lacks the records and does not know where they are. Raises StorageFailed.
+        `order` is the committed cleaning order that says so. Only whole files are dropped. A checkpoint
+        must cover the order first. Otherwise a crash could leave a log that lacks the records and does not
+        know where they are. Raises StorageFailed.
         """
         records = self.records
         offset_at = self._creation.offset_at
@@ -529,9 +539,10 @@ class GroupLog:
         return self._generation
 
     async def resume_log_start_move(self) -> None:
-        """Finish a move of the log's start that a restart interrupted. Take a checkpoint first.
+        """Finish deleting the entries below the log's new start, if a restart interrupted that work.
 
-        Raft reads the log's start only once, and would otherwise serve deleted records again.
+        The caller must take a checkpoint first. Raft reads the log's start only once, and would otherwise
+        serve deleted records again.
         """
         await self._start.move_if_safe()
 
@@ -589,11 +600,11 @@ class GroupLog:
         self,
         kind: FrameKind,
         content: bytes,
-        write: WriteSequence | None = None,
+        write_sequence: WriteSequence | None = None,
         on_durable: Callable[[], None] | None = None,
     ) -> None:
         frame = PendingFrame(kind, self._creation.group_id, (content,))
-        self._submit_write(GroupWrite(write, (frame,), on_durable=on_durable))
+        self._submit_write(GroupWrite(write_sequence, (frame,), on_durable=on_durable))
 
     def _current_state(self) -> RaftGroupState:
         return RaftGroupState(
@@ -617,13 +628,13 @@ class GroupLog:
         term = self.term_at(start)
         invariant(term is not None, "a start lies within the log", start=start, end=self.end.end)
         assert term is not None
-        durable = self._start.request_start(LogPosition(term, start))
+        on_start_durable = self._start.request_start(LogPosition(term, start))
         self._log_starts = pending_log_starts(self._log_starts, start)
         message = storage_pb2.LogStartMoved(
             start=log_position_to_proto(self._start.requested_start)
         )
         self._write_journal_frame(
-            FrameKind.LOG_START, message.SerializeToString(), on_durable=durable
+            FrameKind.LOG_START, message.SerializeToString(), on_durable=on_start_durable
         )
 
     @property
@@ -648,7 +659,7 @@ class GroupLog:
         self._memberships = rebase_memberships(self._memberships, self.start.end)
 
     async def _switch_to_installed_log(
-        self, message: storage_pb2.InstalledLog, segments: SegmentLog, history: ReplicaHistory
+        self, installed_log: storage_pb2.InstalledLog, segments: SegmentLog, history: ReplicaHistory
     ) -> None:
         """Replace the log with the installed copy, first in memory and then in the journal."""
         group_id = self._creation.group_id
@@ -659,13 +670,13 @@ class GroupLog:
             old_records = self._records
             self._segments = segments
             self._set_stored_records(segments, history)
-            self._generation = message.generation
+            self._generation = installed_log.generation
             self._start.on_log_replaced(segments.start, segments.end.end)
-            self._memberships = storage_codec.decode_memberships(message.memberships)
-            self._log_starts = storage_codec.decode_log_starts(message.log_starts)
+            self._memberships = storage_codec.decode_memberships(installed_log.memberships)
+            self._log_starts = storage_codec.decode_log_starts(installed_log.log_starts)
             self._file_worker.segments = segments
             self._snapshot.on_replaced()
-            self._write_journal_frame(FrameKind.INSTALLED, message.SerializeToString())
+            self._write_journal_frame(FrameKind.INSTALLED, installed_log.SerializeToString())
             if old_records is not None:
                 await old_records.history.close()
                 await old_records.segments.close()

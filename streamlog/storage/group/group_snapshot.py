@@ -67,9 +67,9 @@ class GroupSnapshot:
         )
 
     def _file_location(self, generation: int) -> tuple[Disk, str, SegmentIdentity]:
-        logs = self._host.segment_logs
+        segment_log_factory = self._host.segment_logs
         path = snapshot_path(self._creation.group_id, generation)
-        return logs.disk, path, logs.identity(self._creation)
+        return segment_log_factory.disk, path, segment_log_factory.identity(self._creation)
 
     def _report_failure(self, operation: str, error: OSError) -> StorageFailed:
         failure = StorageFailed(operation, str(error))

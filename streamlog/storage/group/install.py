@@ -132,14 +132,14 @@ class StagedInstall:
             )
         except OSError as error:
             raise StorageFailed("finishing an install", str(error)) from error
-        message = storage_pb2.InstalledLog(
+        installed_log = storage_pb2.InstalledLog(
             generation=self.generation,
             start=log_position_to_proto(self.start),
             durable=segment_checkpoint_to_proto(durable_end),
             memberships=encode_memberships(self.memberships),
             log_starts=encode_log_starts(pending_log_starts(self.log_starts, self.start.end)),
         )
-        await self.switch_to_copy(message, segments, self.incoming_history.history)
+        await self.switch_to_copy(installed_log, segments, self.incoming_history.history)
 
     async def abort(self) -> None:
         if self.has_ended:
@@ -159,7 +159,7 @@ class StagedInstall:
 
 
 async def begin_install(
-    logs: SegmentLogFactory,
+    segment_log_factory: SegmentLogFactory,
     creation: GroupCreation,
     *,
     generation: int,
@@ -174,22 +174,30 @@ async def begin_install(
 
     The files of any earlier attempt are removed first. Raises LogCorrupt or StorageFailed.
     """
-    directory = staging_directory(creation.group_id, generation)
+    staging_path = staging_directory(creation.group_id, generation)
     try:
         # An earlier copy that could not be read back left its files open.
-        for leftover_path in (directory, incoming.history.path):
-            await logs.resources.files.evict_directory(leftover_path)
-            await logs.disk.remove_tree(leftover_path)
-        segments = await logs.create(creation, directory, start=start, log_state=log_state)
-        path = snapshot_path(creation.group_id, generation)
-        await remove_file(logs.disk, path)
+        for leftover_path in (staging_path, incoming.history.path):
+            await segment_log_factory.resources.files.evict_directory(leftover_path)
+            await segment_log_factory.disk.remove_tree(leftover_path)
+        segments = await segment_log_factory.create(
+            creation, staging_path, start=start, log_state=log_state
+        )
+        snapshot_file_path = snapshot_path(creation.group_id, generation)
+        await remove_file(segment_log_factory.disk, snapshot_file_path)
         if snapshot is not None:
-            await snapshot_file.save(logs.disk, path, logs.identity(creation), start, snapshot)
+            await snapshot_file.save(
+                segment_log_factory.disk,
+                snapshot_file_path,
+                segment_log_factory.identity(creation),
+                start,
+                snapshot,
+            )
     except OSError as error:
         raise StorageFailed("beginning an install", str(error)) from error
     memberships = ((start.end, membership),)
     return StagedInstall(
-        logs, creation, generation, start, memberships, segments, incoming, take_over
+        segment_log_factory, creation, generation, start, memberships, segments, incoming, take_over
     )
 
 

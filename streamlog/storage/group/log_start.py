@@ -32,7 +32,10 @@ class LogStartMover:
         on_moved: Callable[[], None],
     ) -> None:
         self.requested_start = requested_start
-        """The start as journalled. The segment log's own start follows later."""
+        """The position at which the log should start, as it was last written to the journal.
+
+        The segments below it are removed later, once a checkpoint covers them.
+        """
         self._group_id = group_id
         self._file_worker = files
         self._host = host
@@ -41,9 +44,9 @@ class LogStartMover:
         end = files.segments.end.end if files.segments is not None else Position(0)
         self._checkpointed_end = end
         self._captured_end = end
-        """Like `_checkpointed_end`, but for the checkpoint in progress."""
+        """The position up to which the checkpoint that is now being written covers the log."""
         self._checkpointed_start = self._captured_start = Position(0)
-        """The log starts that the durable checkpoint and the checkpoint in progress store."""
+        """The log's start position in the last durable checkpoint, and in the one now being written."""
         self.is_moving = False
         """Whether segments below the start are being removed."""
 

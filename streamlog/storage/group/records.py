@@ -100,8 +100,10 @@ class StoredRecords:
         end = self.cleaned_end
         files = history.files
         offset = self.creation.offset_at(end)
-        is_joined = files and history.manifest.end == end and files[-1].info.end == offset
-        return files[0].info.base if is_joined else offset
+        is_history_adjacent_to_log = (
+            files and history.manifest.end == end and files[-1].info.end == offset
+        )
+        return files[0].info.base if is_history_adjacent_to_log else offset
 
     @property
     def remote_end(self) -> Offset:
@@ -152,11 +154,13 @@ class StoredRecords:
             raise LogCorrupt(group_id, history.path, detail)
 
     def has_erased(self, position: Position) -> bool:
-        """Return whether the records that the order at `position` erases are gone from the disk."""
+        """Return whether the keys that the cleaning order at `position` erases are gone from this disk."""
         history = self.history
         is_rewritten = history.manifest.end >= position or not history.files
-        has_older_files = history.has_unlisted_files or self.segments.segments[0].base < position
-        return is_rewritten and not has_older_files and not self._start.is_moving
+        has_files_left_to_remove = (
+            history.has_unlisted_files or self.segments.segments[0].base < position
+        )
+        return is_rewritten and not has_files_left_to_remove and not self._start.is_moving
 
     async def extents_for_retention(
         self, policy: RetentionPolicy, now_ms: int
@@ -208,8 +212,8 @@ class StoredRecords:
 
     def oldest_open_transaction_id(self, end: Position) -> str:
         """Return the transactional id of the oldest open transaction below `end`, or ""."""
-        table = self.transactions
-        oldest_transaction = table.oldest if table is not None else None
+        transactions = self.transactions
+        oldest_transaction = transactions.oldest if transactions is not None else None
         return (
             oldest_transaction.transactional_id
             if oldest_transaction is not None and oldest_transaction.position < end
@@ -236,7 +240,10 @@ class StoredRecords:
         max_bytes: int,
         transactions: LogTransactions | None = None,
     ) -> bytes | None:
-        """Read like `read`, or return None if that would have to wait."""
+        """Return about `max_bytes` of frames from `offset` on, or None if the read would have to wait.
+
+        This is the non-blocking form of `read`.
+        """
         if self.orders and offset < self.remote_end:
             return self.tier_reader.read_nowait(offset, max_bytes)
         if offset < self.history.end_offset:
@@ -274,7 +281,10 @@ class StoredRecords:
         max_bytes: int,
         transactions: LogTransactions | None = None,
     ) -> bytes:
-        """Read like `read`, but never from the object store."""
+        """Return about `max_bytes` of frames from `offset` on, from the history or the Raft log.
+
+        Unlike `read`, this never uses the object store.
+        """
         history = self.history
         if offset >= history.end_offset:
             try:
@@ -378,20 +388,23 @@ class StoredRecords:
         if (tiering_order := self._order_that_tiered_old_files()) is not None:
             local_start = self.local_start
             end_min = max(end_min, Position(tiering_order.position + 1))
-        copy = OutgoingHistory(self.history, start, end_min, local_start)
+        outgoing_history = OutgoingHistory(self.history, start, end_min, local_start)
         try:
-            state, end = await self.segments.state_at(copy.start.end)
+            state, end = await self.segments.state_at(outgoing_history.start.end)
         except BaseException:
-            copy.close()
+            outgoing_history.close()
             raise
         state.forget_below(end)
         frozen_state = state.freeze(end)
         assert frozen_state is not None
-        copy.log_state = frozen_state.serialize()
-        return copy
+        outgoing_history.log_state = frozen_state.serialize()
+        return outgoing_history
 
     def _order_that_tiered_old_files(self) -> CleaningOrder | None:
-        """Return the order that moved the records below `local_start` to the object store, if any."""
+        """Return the cleaning order that moved this replica's oldest records to the object store, if any.
+
+        Those are the records below `local_start`, the first offset that is still on the local disk.
+        """
         tiering_orders = [order for order in self.orders if order.tier]
         start = self.local_start
         if not tiering_orders or tiering_orders[0].start >= start:

@@ -80,23 +80,29 @@ class GroupWrite:
     """A write of one Raft group on its way to the disk, such as an append, a truncation or a vote."""
 
     sequence: WriteSequence | None
-    """The number under which completion is reported, or None if nobody waits for it."""
+    """The sequence number that identifies this write when Raft is told that it is durable.
+
+    It is None if nobody waits for the write.
+    """
     frames: Sequence[PendingFrame]
     direct: DirectAppend | None = None
-    """Set until the bytes are known to be in the segment file. Until then `frames` is empty."""
+    """The large append that bypasses the journal, for as long as its segment file is not fsynced.
+
+    While it is set, `frames` is empty. It is None for all other writes.
+    """
     on_durable: Callable[[], None] | None = None
     index: int = 0
     lsn: int = 0
     """The LSN of the write's last frame, or 0 until it is durable."""
     state: RaftGroupState | None = None
-    """The group's state after this write. It is kept only while the group is being captured."""
+    """The Raft group's state after this write. It is kept only while a checkpoint is being prepared."""
 
 
 def build_append_frames(
     group_id: GroupId,
     frames: Sequence[bytes],
     entries: Sequence[EntryMeta],
-    begin: LogPosition,
+    previous_log_end: LogPosition,
     frame_bytes_max: int,
 ) -> list[PendingFrame]:
     """Pack the entries into one journal frame, or into several if one would be too large."""
@@ -104,8 +110,8 @@ def build_append_frames(
     first_index = 0
     size_bytes = APPEND_PREFIX_BYTES
     has_control_entry = False
-    base = begin.end
-    term_before = begin.term
+    base = previous_log_end.end
+    term_before = previous_log_end.term
     for end_index, entry in enumerate(entries, start=1):
         size_bytes += len(frames[end_index - 1])
         has_control_entry |= entry.membership is not None or entry.log_start is not None
@@ -230,14 +236,14 @@ class WriteQueue:
                 )
         self._enqueue_ready_writes()
 
-    async def wait_until_durable(self, index: int) -> None:
+    async def wait_until_durable(self, write_index: int) -> None:
         """Wait until the write with this index is durable. Raises StorageFailed."""
         if self._failure is not None:
             raise self._failure
-        if self.durable_write_index >= index:
+        if self.durable_write_index >= write_index:
             return
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._durability_waiters.append((index, waiter))
+        self._durability_waiters.append((write_index, waiter))
         await waiter
 
     def fail(self, error: StorageFailed) -> None:

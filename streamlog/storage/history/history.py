@@ -145,7 +145,10 @@ class ReplicaHistory:
         """The number of snapshot installs that are sending this history."""
         self.closed = False
         self._unlisted_files: dict[str, HistoryFile | None] = {}
-        """The paths to remove, each with its file if a reader may still use it."""
+        """The directories of history files that the manifest does not list, and that must be removed.
+
+        Each path maps to its `HistoryFile` if a reader may still use the file, and otherwise to None.
+        """
         self._last_file_serial = 0
         self._lock = asyncio.Lock()
 

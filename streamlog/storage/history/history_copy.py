@@ -35,7 +35,10 @@ class OutgoingHistory:
         self.start = start
         self.end_min = end_min
         self.log_state = b""
-        """The creator sets this, after the files are safe from removal."""
+        """The serialized producer and transaction state of the log at `start`, for the receiver.
+
+        `StoredRecords.copy_history` fills it in, once the history's files are protected from removal.
+        """
         self.manifest = replace(history.manifest, local_start=local_start).encode()
         self._history = history
         self._unsent_files = list(reversed(history.files))
@@ -85,7 +88,7 @@ class IncomingHistory:
         self._files: list[HistoryFile] = []
         self._writer: HistoryFileWriter | None = None
         self.end = Offset(0)
-        """The offset below which all frames are stored."""
+        """The offset up to which the history's frames have been received and written."""
 
     async def write(self, frames: bytes) -> None:
         """Store the next frames, which all belong to one file. Raises LogCorrupt or StorageFailed.
@@ -135,8 +138,10 @@ class IncomingHistory:
 
     def check_complete(self) -> None:
         """Raise LogCorrupt unless all files that the sender's manifest lists have arrived."""
-        if (count := len(self._files)) < len(self._manifest.files):
-            raise self._mismatch_error(f"only {count} of {len(self._manifest.files)} files arrived")
+        if (received_file_count := len(self._files)) < len(self._manifest.files):
+            raise self._mismatch_error(
+                f"only {received_file_count} of {len(self._manifest.files)} files arrived"
+            )
 
     async def finish(self) -> None:
         """Make the history durable. Raises LogCorrupt or StorageFailed."""

@@ -82,7 +82,7 @@ class HistoryFile:
         self.directory = directory
         self.info = info
         self.pin_count = 0
-        """The number of reads and copies that use the file. It is not removed while there are any."""
+        """The number of reads and snapshot installs that use this file, and so prevent its removal."""
         self.log = SegmentLog(directory, LogPosition(Term(0), Position(info.base)))
         self.log.add_segment(
             Segment(
@@ -151,10 +151,12 @@ class HistoryFileWriter:
             self._synced_bytes = segment.size
             await directory.sync()
 
-    async def finish(self, first_tombstone: Offset | None, newest_ms: int) -> HistoryFile:
+    async def finish(
+        self, first_tombstone: Offset | None, source_max_timestamp_ms: int
+    ) -> HistoryFile:
         """Fsync the history file, its indexes and its directory, and return the file. Raises OSError.
 
-        `newest_ms` is the largest timestamp of the files from which the records were copied. Retention
+        `source_max_timestamp_ms` is the largest timestamp of the files from which the records were copied. Retention
         uses that timestamp, so that cleaning makes no record expire sooner.
         """
         segment = self._segment
@@ -169,7 +171,7 @@ class HistoryFileWriter:
             self.end,
             segment.size,
             self._created_at_ms,
-            max(segment.max_timestamp_ms, newest_ms),
+            max(segment.max_timestamp_ms, source_max_timestamp_ms),
             first_tombstone,
         )
         return HistoryFile(self.directory, info)

@@ -50,7 +50,7 @@ class _MergedBatch:
     """The surviving records of several batches, which are being collected into one larger batch."""
 
     first_header: BatchHeader
-    """The header of the first batch that contributed a record."""
+    """The header of the first source batch whose surviving records went into this merged batch."""
     flags: int = 0
     was_compressed: bool = False
     parts: list[bytes] = field(default_factory=list)
@@ -99,9 +99,9 @@ class Rewriter:
         self._merged_batch: _MergedBatch | None = None
         self._frames: list[bytes] = []
         self.end = base
-        """The offset after the last frame that was fed."""
+        """The offset after the last input batch that the rewriter has processed."""
         self.removed_record_count = 0
-        """The number of records that did not survive."""
+        """The number of input records that the log cleaner has dropped so far."""
         self.first_tombstone: Offset | None = None
 
     def feed(self, frames: bytes) -> bytes:
@@ -114,11 +114,11 @@ class Rewriter:
             return self._take_frames()
         for header, payload in sieve.first_batches(frames):
             base_offset = header.base_offset
-            keeps = self._rules.keeps
+            keeps_record = self._rules.keeps
             kept_records = [
                 record
                 for record in sieve.checked_records(header, payload)
-                if keeps(record, base_offset + record.offset_delta)
+                if keeps_record(record, base_offset + record.offset_delta)
             ]
             self.removed_record_count += (
                 0 if header.control else header.record_count - len(kept_records)
@@ -157,7 +157,7 @@ class Rewriter:
 
     def _feed_with_c_extension(self, frames: bytes) -> bool:
         """Do the work of `feed` in the C extension. Return False if Python must do it instead."""
-        if not (codec := compiled_sieve.codec):
+        if not (c_extension := compiled_sieve.codec):
             return False
         merged_batch_summary = (0, 0, 0, 0, False)
         if merged_batch := self._merged_batch:
@@ -169,19 +169,24 @@ class Rewriter:
                 first_header.first_timestamp_ms,
                 first_header.has_append_time,
             )
-        bounds = (MERGED_BYTES, BATCH_OFFSETS_MAX, self._next_base_offset, self._term)
-        result = codec.rewrite(
+        merge_limits_and_state = (
+            MERGED_BYTES,
+            BATCH_OFFSETS_MAX,
+            self._next_base_offset,
+            self._term,
+        )
+        result = c_extension.rewrite(
             frames,
             self._decompress,
             sieve.BYTES_PER_CALL,
             self._rules.compiled,
-            bounds,
+            merge_limits_and_state,
             merged_batch_summary,
         )
         if result is None:
             return False
-        pieces, removed_count, tombstone_offset, end, last_term = result
-        for byte_position, offset, should_emit_frames, term, survivors in pieces:
+        output_steps, removed_count, tombstone_offset, end, last_term = result
+        for byte_position, offset, should_emit_frames, term, survivors in output_steps:
             header = read_header(frames, byte_position)
             self._term = term
             if should_emit_frames:
@@ -232,14 +237,16 @@ class Rewriter:
     def _emit_frames_up_to(self, end: Offset, term: int) -> None:
         """Output the collected records as one batch, and then empty batches if needed to reach `end`."""
         while self._next_base_offset < end:
-            span = min(end - self._next_base_offset, BATCH_OFFSETS_MAX)
+            offset_count = min(end - self._next_base_offset, BATCH_OFFSETS_MAX)
             self._frames.append(
-                self._draft_merged_batch(span).frame(self._next_base_offset, self._term or term)
+                self._draft_merged_batch(offset_count).frame(
+                    self._next_base_offset, self._term or term
+                )
             )
-            self._next_base_offset = Offset(self._next_base_offset + span)
+            self._next_base_offset = Offset(self._next_base_offset + offset_count)
             self._merged_batch = None
 
-    def _draft_merged_batch(self, span: int) -> BatchDraft:
+    def _draft_merged_batch(self, offset_count: int) -> BatchDraft:
         merged_batch = self._merged_batch
         should_compress = merged_batch is not None and (
             self._compression_level > 0 or merged_batch.was_compressed
@@ -252,7 +259,7 @@ class Rewriter:
             topic_id=self._segment_identity.topic_id,
             partition=self._segment_identity.partition,
             format_and_flags=format_.FORMAT_VERSION | encoded_payload.codec << format_.CODEC_SHIFT,
-            last_offset_delta=span - 1,
+            last_offset_delta=offset_count - 1,
             record_count=merged_batch.count if merged_batch else 0,
             first_timestamp_ms=0,
             max_timestamp_ms=0,

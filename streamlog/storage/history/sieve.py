@@ -36,11 +36,17 @@ from streamlog.storage.segments.orders import Erasure
 from streamlog.v1.record_pb2 import Record
 
 BYTES_PER_CALL: Final = 1 << 20
-"""One call on the worker stops after the batch that brings it to this many uncompressed bytes."""
+"""How many uncompressed bytes the log cleaner processes in one call on the worker thread.
+
+A call stops after the batch that reaches this size.
+"""
 MEMORY_PER_KEY_BYTES: Final = 130
-"""The memory that a key takes in a KeyMap without the compiled code."""
+"""The memory that one record key takes in the cleaner's `KeyMap` if the C extension is missing."""
 LOAD_FACTOR_MAX: Final = 0.9
-"""The share of the compiled table's slots that keys may take. Lookups get slow near 1."""
+"""The largest share of slots that record keys may fill in the C extension's hash table.
+
+Lookups get slow as the share approaches 1.
+"""
 
 
 def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
@@ -59,8 +65,8 @@ def cleaning_cost_bytes(frames: bytes) -> int:
     depends on that size. The cost is at least the stored size of all the frames, because they all had
     to be read.
     """
-    codec = compiled_sieve.codec
-    size_bytes = codec.uncompressed_bytes(frames, BYTES_PER_CALL) if codec else None
+    c_extension = compiled_sieve.codec
+    size_bytes = c_extension.uncompressed_bytes(frames, BYTES_PER_CALL) if c_extension else None
     if size_bytes is None:
         size_bytes = sum(header.uncompressed_bytes for header, _ in first_batches(frames))
     return max(size_bytes, len(frames))
@@ -71,9 +77,9 @@ def checked_records(header: BatchHeader, payload: bytes) -> list[Record]:
     if header.control or not header.record_count:
         return []
     records = list(records_of(header, payload))
-    deltas = [-1, *(record.offset_delta for record in records), header.span]
+    offset_deltas = [-1, *(record.offset_delta for record in records), header.span]
     if len(records) != header.record_count or any(
-        delta >= next_delta for delta, next_delta in pairwise(deltas)
+        delta >= next_delta for delta, next_delta in pairwise(offset_deltas)
     ):
         raise MalformedPayload(
             f"the batch at offset {header.base_offset} does not have the {header.record_count}"
@@ -138,10 +144,13 @@ class KeyMap:
         if self._codec:
             self._key_count_max = int(memory_bytes // self._codec.SLOT_BYTES * LOAD_FACTOR_MAX)
         self.table_bytes = 0
-        """The memory that the table has reserved."""
+        """The memory reserved for the C extension's hash table of record keys, or 0 without the extension."""
         self.table = self._new_table(self._key_count_max)
         self.is_full = False
-        """Whether the last `add` had no room for its first batch. An empty map accepts any batch."""
+        """Whether the key map has run out of room, so that the last `add` could not take even one batch.
+
+        An empty map accepts any batch.
+        """
 
     def add(self, frames: bytes, offset: Offset) -> Offset:
         """Record the latest offset of each key in the frames, and return the offset reached.
@@ -181,13 +190,13 @@ class KeyMap:
         """Return whether the key has a record above this offset."""
         return self.table.end_of(key) > offset + 1
 
-    def _new_table(self, keys: int) -> KeyTable:
+    def _new_table(self, key_count: int) -> KeyTable:
         if self._codec is None:
             return _DigestTable(self._hash_secret)
         # The range has at most one key per offset. A half-empty table is the fastest.
-        slots = min(int(keys / LOAD_FACTOR_MAX), 2 * (self._end - self._start))
-        self.table_bytes = slots * self._codec.SLOT_BYTES
-        return self._codec.KeyTable(slots + 1, self._hash_secret)
+        slot_count = min(int(key_count / LOAD_FACTOR_MAX), 2 * (self._end - self._start))
+        self.table_bytes = slot_count * self._codec.SLOT_BYTES
+        return self._codec.KeyTable(slot_count + 1, self._hash_secret)
 
 
 @dataclass(frozen=True)
@@ -198,11 +207,11 @@ class Rules:
     keys: KeyMap | None = None
     tombstones_below: Offset = Offset(0)
     erasures: tuple[tuple[Offset, Erasure], ...] = ()
-    """Each erasure with the offset below which it applies."""
+    """The requests to erase the records of certain keys, each with the offset below which it applies."""
 
     @cached_property
     def compiled(self) -> CompiledRules:
-        """The rules as a plain tuple, which is the form that the C extension accepts."""
+        """The log cleaner's rules for removing records, as the plain tuple that the C extension accepts."""
         erasures = tuple(
             (below_offset, erasure.salt, b"".join(sorted(erasure.digests)))
             for below_offset, erasure in self.erasures
@@ -230,8 +239,8 @@ class Rules:
 
         One call examines about BYTES_PER_CALL uncompressed bytes. Raises MalformedPayload.
         """
-        if (codec := compiled_sieve.codec) and (
-            removed_count_and_end := codec.count_removed(
+        if (c_extension := compiled_sieve.codec) and (
+            removed_count_and_end := c_extension.count_removed(
                 frames, new_decompress_callback(), BYTES_PER_CALL, self.compiled
             )
         ):

@@ -34,7 +34,7 @@ from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.journal_file import OpenJournalFile
 
 PURGE_PAUSE_S: Final = 0.04
-"""The pause after each mebibyte of zeros that a purge writes."""
+"""The pause after each mebibyte of zeros that is written to erase an old journal file."""
 
 
 @dataclass(slots=True)
@@ -43,7 +43,9 @@ class _LiveFile:
 
     sequence: int
     first_lsn: int
-    """The LSN of the file's first frame, written or not. It is 0 for files of an earlier process.
+    """The LSN of the file's first frame, even if that frame is not written yet.
+
+    It is 0 for a file that was started before the last restart.
     """
 
 
@@ -61,10 +63,11 @@ class JournalFileSupply:
         may_grow: Callable[[], bool],
         is_filling: Callable[[], bool],
     ) -> None:
-        """Create the supply. `on_failed` is called if creating a file fails, except for lack of space.
+        """Create the manager of the journal's files.
 
-        `may_grow` returns whether an additional file may be created in advance, before a flush needs
-        it. `is_filling` returns whether the journal will soon need its next file.
+        `on_failed` is called if creating a file fails, except for lack of space. `may_grow` returns whether
+        an additional file may be created in advance, before a flush needs it. `is_filling` returns whether
+        the journal will soon need its next file.
         """
         self._disk = disk
         self._journal_id = journal_id
@@ -76,7 +79,7 @@ class JournalFileSupply:
         self._live_files: list[_LiveFile] = []
         self._free_files: list[int] = []
         self._written_files: dict[int, None] = {}
-        """The files that may hold frames, from their present use or an earlier one."""
+        """The sequence numbers of the journal files that may hold frames, even from before a recycling."""
         self._files_to_zero: dict[int, None] = {}
         self._zero_below_sequence = 0
         self._next_sequence = 1
@@ -87,7 +90,7 @@ class JournalFileSupply:
         self._is_flush_waiting = False
         self._failure: Exception | None = None
         self.flush_stall_count = 0
-        """How often a flush waited for a file."""
+        """The number of times that a journal flush had to wait for the next journal file to be ready."""
 
     async def open(
         self, old_sequences: Sequence[int], released_below: int, next_lsn: int
@@ -197,7 +200,7 @@ class JournalFileSupply:
 
     @property
     def newest_file_to_zero(self) -> int | None:
-        """The highest sequence number among the files that a purge has yet to zero, or None."""
+        """The highest sequence number of a journal file that must still be erased with zeros, or None."""
         return max(self._files_to_zero, default=None)
 
     @property
@@ -210,9 +213,9 @@ class JournalFileSupply:
         self._files_to_zero = dict(self._written_files)
 
     def zero_files_below(self, sequence: int) -> None:
-        """Overwrite the files below `sequence` with zeros in the background, if a purge has marked them.
+        """Start erasing the journal files below `sequence` that `mark_files_for_zeroing` has marked.
 
-        No checkpoint may need these files any more.
+        They are overwritten with zeros in the background. No checkpoint may need these files any more.
         """
         self._zero_below_sequence = sequence
         self._start_work_if_needed()
@@ -292,8 +295,8 @@ class JournalFileSupply:
     async def _throttle_purge(self, file: DiskFile) -> None:
         """Pause between the writes that fill a file with zeros, unless the journal may soon need a file.
 
-        This applies only during a purge. At full speed those writes keep the disk busy for seconds, and
-        every journal flush waits behind them.
+        This applies only during a purge, which erases old journal files. At full speed those writes keep
+        the disk busy for seconds, and every journal flush waits behind them.
         """
         if (
             self._files_to_zero

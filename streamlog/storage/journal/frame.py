@@ -35,15 +35,15 @@ APPEND_PREFIX_BYTES: Final = 40
 _HEADER: Final = struct.Struct("<IIBBHIQQ")
 _HEADER_AFTER_CRC: Final = struct.Struct("<IBBHIQQ")
 _FILE_HEADER: Final = struct.Struct("<8sII16sQQ")
-_SALT: Final = struct.Struct("<16sQ")
-_MARK: Final = struct.Struct("<QII")
-_APPEND: Final = struct.Struct("<QQQQQ")
-_HOLDS_CONTROL: Final = 1
+_CHECKSUM_SALT_LAYOUT: Final = struct.Struct("<16sQ")
+_FLUSH_MARK_LAYOUT: Final = struct.Struct("<QII")
+_APPEND_PREFIX_LAYOUT: Final = struct.Struct("<QQQQQ")
+_HOLDS_CONTROL_ENTRY_FLAG: Final = 1
 _KIND_BYTE_INDEX: Final = 8
-_U64: Final = struct.Struct("<Q")
+_TRUNCATE_CONTENT: Final = struct.Struct("<Q")
 _HARD_STATE: Final = struct.Struct("<QQ")
 
-MARK_FRAME_BYTES: Final = FRAME_HEADER_BYTES + _MARK.size
+MARK_FRAME_BYTES: Final = FRAME_HEADER_BYTES + _FLUSH_MARK_LAYOUT.size
 
 
 class FrameKind(IntEnum):
@@ -87,7 +87,7 @@ class FlushMark:
     durable_lsn: int
     flush_bytes: int
     frame_count: int
-    """The number of frames in the flush after the MARK."""
+    """The number of journal frames in this flush, not counting the MARK frame that begins it."""
 
 
 @value_object
@@ -111,7 +111,11 @@ def checksum_salt(journal_id: int, file_sequence: int) -> int:
 
     Recycling a file changes its seed, so the frames from the file's earlier use fail their checks.
     """
-    return int(google_crc32c.value(_SALT.pack(journal_id.to_bytes(16, "big"), file_sequence)))
+    return int(
+        google_crc32c.value(
+            _CHECKSUM_SALT_LAYOUT.pack(journal_id.to_bytes(16, "big"), file_sequence)
+        )
+    )
 
 
 def encode_frame(
@@ -135,19 +139,19 @@ def encode_frame(
 
 
 def decode_frame(
-    file_salt: int, data: bytes, byte_position: int, limit: int
+    file_salt: int, data: bytes, byte_position: int, data_end_byte: int
 ) -> tuple[FrameHeader, bytes] | None:
     """Return the header and content of the frame at `byte_position`, or None if it fails its checks.
 
     Only `data[:limit]` is read.
     """
-    if byte_position + FRAME_HEADER_BYTES > limit:
+    if byte_position + FRAME_HEADER_BYTES > data_end_byte:
         return None
     crc, length, kind, version, _, previous_crc32c, lsn, group_id = _HEADER.unpack_from(
         data, byte_position
     )
     frame_end = byte_position + FRAME_HEADER_BYTES + length
-    if frame_end > limit or version != FORMAT_VERSION:
+    if frame_end > data_end_byte or version != FORMAT_VERSION:
         return None
     if google_crc32c.extend(file_salt, data[byte_position + 4 : frame_end]) != crc:
         return None
@@ -159,42 +163,47 @@ def decode_frame(
 
 
 def looks_like_mark_frame(data: bytes) -> bool:
-    """Return whether `data` seems to begin with a MARK frame, judging only by its kind byte."""
+    """Return whether `data` seems to begin with a MARK frame, the first frame of every journal flush.
+
+    Only the byte that holds the frame's kind is checked.
+    """
     return len(data) > _KIND_BYTE_INDEX and data[_KIND_BYTE_INDEX] == FrameKind.MARK
 
 
 def encode_flush_mark(mark: FlushMark) -> bytes:
     """Encode the content of a MARK frame."""
-    return _MARK.pack(mark.durable_lsn, mark.flush_bytes, mark.frame_count)
+    return _FLUSH_MARK_LAYOUT.pack(mark.durable_lsn, mark.flush_bytes, mark.frame_count)
 
 
 def decode_flush_mark(content: bytes) -> FlushMark | None:
     """Decode the content of a MARK frame. Return None if it has the wrong size."""
-    if len(content) != _MARK.size:
+    if len(content) != _FLUSH_MARK_LAYOUT.size:
         return None
-    return FlushMark(*_MARK.unpack(content))
+    return FlushMark(*_FLUSH_MARK_LAYOUT.unpack(content))
 
 
-def encode_append_prefix(head: AppendFramePrefix) -> bytes:
+def encode_append_prefix(prefix: AppendFramePrefix) -> bytes:
     """Encode the prefix of an APPEND frame's content."""
-    flags = _HOLDS_CONTROL if head.holds_control else 0
-    return _APPEND.pack(head.base, head.end, head.term_before, head.term, flags)
+    flags = _HOLDS_CONTROL_ENTRY_FLAG if prefix.holds_control else 0
+    return _APPEND_PREFIX_LAYOUT.pack(
+        prefix.base, prefix.end, prefix.term_before, prefix.term, flags
+    )
 
 
 def decode_append_prefix(content: bytes) -> AppendFramePrefix:
     """Decode the prefix of an APPEND frame's content."""
-    base, end, term_before, term, flags = _APPEND.unpack_from(content)
-    return AppendFramePrefix(base, end, term_before, term, bool(flags & _HOLDS_CONTROL))
+    base, end, term_before, term, flags = _APPEND_PREFIX_LAYOUT.unpack_from(content)
+    return AppendFramePrefix(base, end, term_before, term, bool(flags & _HOLDS_CONTROL_ENTRY_FLAG))
 
 
 def encode_truncate(end: int) -> bytes:
     """Encode the content of a TRUNCATE frame."""
-    return _U64.pack(end)
+    return _TRUNCATE_CONTENT.pack(end)
 
 
 def decode_truncate(content: bytes) -> int:
     """Return the new end of the log from the content of a TRUNCATE frame."""
-    (end,) = _U64.unpack(content)
+    (end,) = _TRUNCATE_CONTENT.unpack(content)
     return int(end)
 
 

@@ -51,14 +51,20 @@ FLUSH_BYTES_MAX: Final = 8 << 20
 
 @dataclass(frozen=True, slots=True)
 class JournalSettings:
-    """The size and the number of the journal's files, and when an idle journal writes a MARK frame."""
+    """The size and number of the journal's files, and the idle time before it confirms its last flush."""
 
     file_bytes: int = 64 << 20
     """The size of one file, a multiple of 4 KiB."""
     files_max: int = 8
-    """The number of files on disk. At least 3: the current, the next, and one for a checkpoint."""
+    """The most journal files that are kept on the disk, unless a flush waits for a further one.
+
+    It must be at least 3: the current file, the next file, and one for a checkpoint.
+    """
     idle_mark_ms: float = 10.0
-    """After this long without frames, a MARK is written to cover the last flush."""
+    """How long the journal may be idle before it writes a MARK frame, to confirm its last flush.
+
+    That frame lets recovery tell damage to the last flush from an unfinished write.
+    """
 
     def __post_init__(self) -> None:
         invariant(self.file_bytes % BLOCK_BYTES == 0, "whole blocks", size=self.file_bytes)
@@ -93,11 +99,11 @@ class JournalCounters:
     flushes: int = 0
     frames: int = 0
     bytes_written: int = 0
-    """Bytes written, including padding and marks."""
+    """The number of bytes written to the journal, including padding and each flush's MARK frame."""
     mark_only_flushes: int = 0
     file_switches: int = 0
     stalls: int = 0
-    """File switches that had to wait for a file."""
+    """The number of times that the journal had to wait for its next file to be ready."""
 
 
 @dataclass(slots=True)
@@ -241,10 +247,14 @@ class Journal:
         """Queue a frame for the next flush. Raises StorageFailed after a failure."""
         if self._failure is not None:
             raise self._failure
-        size = frame.total_bytes
-        invariant(size <= self._settings.frame_bytes_max, "frame fits into a file", size=size)
+        frame_bytes = frame.total_bytes
+        invariant(
+            frame_bytes <= self._settings.frame_bytes_max,
+            "frame fits into a file",
+            size=frame_bytes,
+        )
         self._pending_frames.append(frame)
-        self._pending_bytes += size
+        self._pending_bytes += frame_bytes
         self._flusher_wakeup.notify()
 
     def file_holding(self, lsn: int) -> int:
@@ -266,7 +276,7 @@ class Journal:
 
     @property
     def files(self) -> JournalFileSupply:
-        """The journal's files."""
+        """The object that creates, recycles, zeroes and removes the journal's files."""
         return self._file_supply
 
     @property

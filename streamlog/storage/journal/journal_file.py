@@ -106,11 +106,11 @@ async def recycle(
     path = journal_file_path(sequence)
     file = await disk.open(old_path, journal=True)
     try:
-        size = await file.size()
+        old_file_bytes = await file.size()
         await file.write_durable(0, [encode_file_header(journal_id, sequence, file_bytes)])
-        if size < file_bytes:
+        if old_file_bytes < file_bytes:
             # The configured size has grown, or a crash lost an earlier extension.
-            await file.write(size, [bytes(file_bytes - size)])
+            await file.write(old_file_bytes, [bytes(file_bytes - old_file_bytes)])
             await file.sync()
     finally:
         await file.close()
@@ -119,7 +119,7 @@ async def recycle(
     return OpenJournalFile(sequence, await disk.open(path, journal=True))
 
 
-async def fill_with_zeros(disk: Disk, sequence: int, pace: ZeroingPacer) -> None:
+async def fill_with_zeros(disk: Disk, sequence: int, throttle_zeroing: ZeroingPacer) -> None:
     """Durably overwrite everything after a file's header with zeros. Raises OSError.
 
     Parts that hold only zeros are not written again, so a file that was hardly used costs little.
@@ -132,7 +132,7 @@ async def fill_with_zeros(disk: Disk, sequence: int, pace: ZeroingPacer) -> None
             zeros = _ZEROS[: len(data)]
             if data != zeros:
                 if unsynced_bytes:
-                    await pace(file)
+                    await throttle_zeroing(file)
                 await file.write(byte_position, [zeros])
                 unsynced_bytes += len(zeros)
             if unsynced_bytes >= _SYNC_BYTES:

@@ -34,7 +34,7 @@ from streamlog.storage.journal import journal_file
 from streamlog.storage.journal.journal import Journal
 
 SLOW_PURGE_S: Final = 120.0
-"""A purge that takes longer than this logs what it is waiting for."""
+"""How long the erasure of old journal frames may take before a warning logs what it waits for."""
 _PAUSE_MIN_S: Final = 0.002
 _PAUSE_MAX_S: Final = 0.25
 _LOG = logging.getLogger(__name__)
@@ -69,7 +69,7 @@ class JournalPurger:
         self._purge_requested = asyncio.Event()
         self._immediate_purge_requested = asyncio.Event()
         self._next_purge_done = asyncio.Event()
-        """Set when the next purge to begin has ended, or has failed."""
+        """Signals that the next purge (erasure of old journal frames) to start has finished or failed."""
         self._running_purge_done = asyncio.Event()
         self._topics_of_next_purge: dict[int | None, None] = {}
         self._topics_of_running_purge: dict[int | None, None] = {}
@@ -77,10 +77,13 @@ class JournalPurger:
         self._task: asyncio.Task[None] | None = None
         self._failure: StorageFailed | None = None
         self.purge_count = 0
-        """The number of purges that this process has completed."""
+        """The number of times that this process has finished erasing the journal's old frames."""
 
     def start(self) -> None:
-        """Start the background task. The first requested purge waits for one interval from now."""
+        """Start the background task that erases old journal frames on request.
+
+        The first requested purge begins no sooner than `interval_ms` from now.
+        """
         if self._failure is None:
             self._task = start_background(self._run(), "journal purges")
 
@@ -100,15 +103,16 @@ class JournalPurger:
                 self._task.cancel()
 
     def request_purge(self, topic_id: int | None) -> None:
-        """Request a purge, which begins once one interval has passed since the last purge.
+        """Request a purge, which overwrites the journal's old frames so that deleted records are gone.
 
-        `topic_id` names the topic whose records must be removed, for `is_purge_pending`. None means any topic.
+        The purge begins once `interval_ms` has passed since the last one. `topic_id` names the topic whose
+        records must be removed, for `is_purge_pending`. None means any topic.
         """
         self._topics_of_next_purge[topic_id] = None
         self._purge_requested.set()
 
     def is_purge_pending(self, topic_id: int) -> bool:
-        """Return whether a purge that was requested for this topic has yet to end."""
+        """Return whether a requested erasure of this topic's old journal frames has not finished yet."""
         topics_per_purge = (self._topics_of_next_purge, self._topics_of_running_purge)
         return any(topic_id in topics or None in topics for topics in topics_per_purge)
 
@@ -125,7 +129,7 @@ class JournalPurger:
 
     @property
     def waiting_for(self) -> str | None:
-        """What the purge in progress is waiting for, or None if none is in progress."""
+        """What the running erasure of old journal frames is waiting for, or None if none is running."""
         if self._step is not None and self._disk_is_full():
             return f"{self._step}, and the disk is full"
         return self._step
@@ -145,7 +149,7 @@ class JournalPurger:
             self._topics_of_running_purge = self._topics_of_next_purge
             self._topics_of_next_purge = {}
             began_s = loop.time()
-            slow = loop.call_later(SLOW_PURGE_S, self._warn_of_slow_purge)
+            slow_purge_timer = loop.call_later(SLOW_PURGE_S, self._warn_of_slow_purge)
             try:
                 await self._purge_stale_files()
             except StorageFailed:
@@ -154,7 +158,7 @@ class JournalPurger:
                 self._on_failed(StorageFailed("purging the journal", str(error)))
                 return
             finally:
-                slow.cancel()
+                slow_purge_timer.cancel()
                 self._step = None
             self.purge_count += 1
             self._topics_of_running_purge = {}
@@ -174,8 +178,8 @@ class JournalPurger:
         # The removal of a surplus file is not fsynced, so a power cut could bring it back.
         await self._disk.sync_directory(journal_file.DIRECTORY)
 
-    async def _do_next_step(self, newest_stale: int) -> None:
-        """Take one step towards zeroing the journal files up to the sequence number `newest_stale`.
+    async def _do_next_step(self, newest_stale_sequence: int) -> None:
+        """Take one step towards zeroing the journal files up to the sequence number `newest_stale_sequence`.
 
         The step switches to a new file, takes a checkpoint, or waits for the background work on the
         files.
@@ -186,7 +190,7 @@ class JournalPurger:
         # A short journal releases files that the older checkpoint needs. A switch would recycle one.
         was_released_early = first_needed_file < files.first_live_sequence
         if (
-            newest_stale >= current_sequence
+            newest_stale_sequence >= current_sequence
             and files.can_switch_file_early
             and not was_released_early
         ):
@@ -194,10 +198,10 @@ class JournalPurger:
             await self._wait_until(
                 "a flush of the journal", lambda: files.current_sequence > current_sequence
             )
-        elif first_needed_file < current_sequence and first_needed_file <= newest_stale:
+        elif first_needed_file < current_sequence and first_needed_file <= newest_stale_sequence:
             self._step = "a checkpoint"
             await self._take_checkpoint()
-        elif newest_stale >= current_sequence:
+        elif newest_stale_sequence >= current_sequence:
             await self._wait_until(
                 "a new journal file",
                 lambda: files.can_switch_file_early or files.current_sequence > current_sequence,
@@ -207,12 +211,12 @@ class JournalPurger:
                 "old files to be zeroed", lambda: files.newest_file_to_zero is None
             )
 
-    async def _wait_until(self, step: str, condition: Callable[[], bool]) -> None:
-        """Poll `condition` until it is true. `step` tells operators what the purge is waiting for.
+    async def _wait_until(self, wait_description: str, condition: Callable[[], bool]) -> None:
+        """Poll `condition` until it is true. `wait_description` tells operators what the purge is waiting for.
 
         Purges are rare, and polling spares the journal's flush code from having to notify them.
         """
-        self._step = step
+        self._step = wait_description
         pause_s = _PAUSE_MIN_S
         while not condition():
             # This also retries work on the files that found the disk full.

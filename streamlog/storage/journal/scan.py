@@ -39,7 +39,7 @@ from streamlog.storage.journal.frame import (
     round_up_to_blocks,
 )
 
-_WINDOW_BYTES: Final = 256 << 10
+_JOURNAL_READ_AHEAD_BYTES: Final = 256 << 10
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,16 +96,23 @@ class JournalFileReader:
 
     async def read(self, sequence: int, offset: int, length: int) -> bytes:
         """Read `length` bytes of a file, or fewer at its end."""
-        window_sequence, start, data = self._read_ahead_buffer
-        if window_sequence != sequence or offset < start or offset + length > start + len(data):
+        buffered_file_sequence, buffer_start_byte, buffered_bytes = self._read_ahead_buffer
+        if (
+            buffered_file_sequence != sequence
+            or offset < buffer_start_byte
+            or offset + length > buffer_start_byte + len(buffered_bytes)
+        ):
             file = await self._open(sequence)
-            data = await file.read(offset, max(length, _WINDOW_BYTES))
-            start = offset
-            self._read_ahead_buffer = (sequence, start, data)
-        return data[offset - start : offset - start + length]
+            buffered_bytes = await file.read(offset, max(length, _JOURNAL_READ_AHEAD_BYTES))
+            buffer_start_byte = offset
+            self._read_ahead_buffer = (sequence, buffer_start_byte, buffered_bytes)
+        return buffered_bytes[offset - buffer_start_byte : offset - buffer_start_byte + length]
 
     async def read_unbuffered(self, sequence: int, offset: int, length: int) -> bytes:
-        """Read like `read`, but without read-ahead. Use this for random access."""
+        """Read `length` bytes of a journal file without read-ahead, or fewer at the file's end.
+
+        Use this for random access.
+        """
         file = await self._open(sequence)
         data = file.read_nowait(offset, length)
         return await file.read(offset, length) if data is None else data
@@ -152,7 +159,10 @@ class JournalScan:
         self._has_ended = not self._file_sequences
         self.gaps: list[JournalGap] = []
         self.possibly_unsynced_flushes: list[FlushLocation] = []
-        """Flushes that no later MARK covers. They may exist only in the page cache."""
+        """The scanned journal flushes that no later flush confirms as durable.
+
+        If the previous process was killed, they may exist only in the page cache.
+        """
 
     @property
     def next_lsn(self) -> int:
@@ -208,10 +218,10 @@ class JournalScan:
         return None
 
     def _is_next_flush(self, flush: _Flush) -> bool:
-        head = flush.mark_header
-        return head.lsn == self._expected_lsn and self._previous_crc in {
+        mark_header = flush.mark_header
+        return mark_header.lsn == self._expected_lsn and self._previous_crc in {
             None,
-            head.previous_crc32c,
+            mark_header.previous_crc32c,
         }
 
     def _accept_flush(self, flush: _Flush) -> Sequence[ScannedFrame]:
@@ -312,9 +322,9 @@ class JournalScan:
         file_salt = checksum_salt(self._journal_id, sequence)
         frames: list[ScannedFrame] = []
         previous_header = header
-        position = MARK_FRAME_BYTES
+        byte_position_in_flush = MARK_FRAME_BYTES
         for _ in range(mark.frame_count):
-            frame = decode_frame(file_salt, data, position, mark.flush_bytes)
+            frame = decode_frame(file_salt, data, byte_position_in_flush, mark.flush_bytes)
             if (
                 frame is None
                 or frame[0].lsn != previous_header.lsn + 1
@@ -327,10 +337,10 @@ class JournalScan:
                     previous_header,
                     content,
                     sequence,
-                    flush_position + position + FRAME_HEADER_BYTES,
+                    flush_position + byte_position_in_flush + FRAME_HEADER_BYTES,
                 )
             )
-            position += previous_header.total_bytes
-        if position != mark.flush_bytes:
+            byte_position_in_flush += previous_header.total_bytes
+        if byte_position_in_flush != mark.flush_bytes:
             return None
         return _Flush(mark, header, tuple(frames))

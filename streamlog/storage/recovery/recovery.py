@@ -62,7 +62,7 @@ from streamlog.storage.segments.segment_logs import (
 from streamlog.storage.storage_codec import pending_log_starts, rebase_memberships
 from streamlog.storage.v1 import storage_pb2
 
-_ADVICE: Final = (
+_RECOVERY_FAILURE_ADVICE: Final = (
     "This data may hold the node's votes and acknowledged records, so the node cannot start"
     " without it: put it back as it was. If it is lost, start a node in its place, on an empty"
     " data directory and under a node id that was never used"
@@ -99,16 +99,22 @@ class RecoveryResult:
     next_lsn: int
     last_crc32c: int
     first_file_sequence: int
-    """The journal file in which the replay began. It is needed until two more checkpoints exist."""
+    """The sequence number of the journal file in which recovery began its replay.
+
+    That file is needed until two more checkpoints exist.
+    """
     journal_sequences: Sequence[int]
     released_below_sequence: int
-    """Journal files below this sequence number were released before the shutdown."""
+    """The sequence number below which journal files were released for recycling before the shutdown."""
     checkpoint_generation: int
     gaps: Sequence[JournalGap]
     outdated_reason: str | None
-    """Why the directory is an old copy, or None if nothing suggests that."""
+    """Why the data directory seems to be an old copy of itself, or None if nothing suggests that."""
     journal_has_gaps: bool
-    """The initial value of `DamageReports.journal_has_gaps`."""
+    """Whether this recovery, or an earlier run of the node, found that journal frames were lost.
+
+    It is the initial value of `DamageReports.journal_has_gaps`.
+    """
     peer_journals: Mapping[NodeId, PeerJournalPosition]
     """How far each other node last reported its journal to be durable."""
     damaged_checkpoints: Sequence[str]
@@ -178,42 +184,49 @@ class StoreRecovery:
         except UnknownVersion as error:
             raise StorageFailed("recovery", str(error)) from error
         except StorageFailed as error:
-            raise StorageFailed(error.operation, f"{error.cause}. {_ADVICE}") from error
+            raise StorageFailed(
+                error.operation, f"{error.cause}. {_RECOVERY_FAILURE_ADVICE}"
+            ) from error
         finally:
             await self._journal_reader.close()
 
     async def _recover_all_logs(self) -> RecoveryResult:
         loaded_checkpoint = await checkpoint.load_newest(self._disk, self._journal_id)
         await journal_file.remove_unfinished_files(self._disk)
-        sequences = await journal_file.list_sequences(self._disk)
-        message = loaded_checkpoint.message or storage_pb2.Checkpoint(
+        journal_file_sequences = await journal_file.list_sequences(self._disk)
+        checkpoint_message = loaded_checkpoint.message or storage_pb2.Checkpoint(
             first_file_sequence=1, first_file_lsn=1
         )
-        begin_lsn = self._checkpoint_begin_lsn = message.begin_lsn
-        for group in message.groups:
+        begin_lsn = self._checkpoint_begin_lsn = checkpoint_message.begin_lsn
+        for group in checkpoint_message.groups:
             replay = GroupReplay.from_checkpoint(group, begin_lsn, self._logs.codec)
             self._group_replays[replay.group_id] = replay
         self._deleted_groups = dict.fromkeys(
-            GroupId(group_id) for group_id in message.deleted_groups
+            GroupId(group_id) for group_id in checkpoint_message.deleted_groups
         )
-        first_sequence = message.first_file_sequence
+        first_sequence = checkpoint_message.first_file_sequence
         await self._check_journal_files_exist(
-            sequences, first_sequence, known=loaded_checkpoint.message is not None
+            journal_file_sequences, first_sequence, known=loaded_checkpoint.message is not None
         )
-        needed_sequences = [sequence for sequence in sequences if sequence >= first_sequence]
+        needed_sequences = [
+            sequence for sequence in journal_file_sequences if sequence >= first_sequence
+        ]
         scan = JournalScan(
-            self._journal_reader, self._journal_id, needed_sequences, message.first_file_lsn
+            self._journal_reader,
+            self._journal_id,
+            needed_sequences,
+            checkpoint_message.first_file_lsn,
         )
         handled_gap_count = 0
-        while (flush := await scan.next_flush()) is not None:
+        while (flushed_frames := await scan.next_flush()) is not None:
             for gap in scan.gaps[handled_gap_count:]:
                 self._mark_groups_lost_in_gap(gap)
             handled_gap_count = len(scan.gaps)
-            for frame in flush:
+            for frame in flushed_frames:
                 self._replay_frame(frame)
-        damage = await scan.find_damage_beyond_end()
-        if damage is not None:
-            raise StorageFailed("recovery", f"{damage}: votes and records may be lost")
+        damage_description = await scan.find_damage_beyond_end()
+        if damage_description is not None:
+            raise StorageFailed("recovery", f"{damage_description}: votes and records may be lost")
         if loaded_checkpoint.message is None and scan.gaps:
             # A purge zeroes the first file but may leave its name, which `_check_journal_files_exist` accepts.
             raise StorageFailed(
@@ -221,7 +234,7 @@ class StoreRecovery:
                 f"there is no checkpoint in {checkpoint.DIRECTORY}/, and {scan.gaps[0].path} no"
                 " longer holds all of its frames",
             )
-        generation = await self._rewrite_unproven(loaded_checkpoint, scan)
+        checkpoint_generation = await self._rewrite_unproven(loaded_checkpoint, scan)
         trailing_gaps = self._gap_after_journal_end(scan, begin_lsn)
         for gap in (*scan.gaps[handled_gap_count:], *trailing_gaps):
             self._mark_groups_lost_in_gap(gap)
@@ -232,7 +245,7 @@ class StoreRecovery:
                 *(replay.checkpointed_lsn + 1 for replay in self._group_replays.values()),
             ]
         )
-        outdated_reason = self._mark_lost_if_outdated(next_lsn, message.outdated_lsn)
+        outdated_reason = self._mark_lost_if_outdated(next_lsn, checkpoint_message.outdated_lsn)
         if outdated_reason is not None:
             next_lsn = max(next_lsn, self._lsn_known_to_peers + 1)
         groups = [
@@ -255,19 +268,19 @@ class StoreRecovery:
             next_lsn=next_lsn,
             last_crc32c=scan.last_crc32c,
             first_file_sequence=first_sequence,
-            journal_sequences=sequences,
-            released_below_sequence=message.released_below_sequence,
-            checkpoint_generation=generation,
+            journal_sequences=journal_file_sequences,
+            released_below_sequence=checkpoint_message.released_below_sequence,
+            checkpoint_generation=checkpoint_generation,
             gaps=(*scan.gaps, *trailing_gaps),
             outdated_reason=outdated_reason,
             journal_has_gaps=bool(
-                scan.gaps or trailing_gaps or outdated_reason or message.journal_has_gaps
+                scan.gaps or trailing_gaps or outdated_reason or checkpoint_message.journal_has_gaps
             ),
             peer_journals={
                 NodeId(peer_journal.node_id): PeerJournalPosition(
                     peer_journal.boot_id, peer_journal.lsn
                 )
-                for peer_journal in message.heard
+                for peer_journal in checkpoint_message.heard
             },
             damaged_checkpoints=loaded_checkpoint.damage_reasons,
             replayed_frames=self._replayed_frame_count,
@@ -294,30 +307,30 @@ class StoreRecovery:
         return generation
 
     async def _check_journal_files_exist(
-        self, sequences: Sequence[int], first_sequence: int, *, known: bool
+        self, journal_file_sequences: Sequence[int], first_sequence: int, *, known: bool
     ) -> None:
         """Raise StorageFailed if files that recovery needs are missing."""
         if not known:
-            names = await self._disk.list_directory(GROUPS_DIRECTORY)
-            if not sequences and names:
+            group_directory_names = await self._disk.list_directory(GROUPS_DIRECTORY)
+            if not journal_file_sequences and group_directory_names:
                 raise StorageFailed(
                     "recovery",
-                    f"{GROUPS_DIRECTORY}/ holds {len(names)} directories, but there is neither a "
+                    f"{GROUPS_DIRECTORY}/ holds {len(group_directory_names)} directories, but there is neither a "
                     f"checkpoint in {checkpoint.DIRECTORY}/ nor a journal in "
                     f"{journal_file.DIRECTORY}/",
                 )
-            if sequences and sequences[0] != first_sequence:
+            if journal_file_sequences and journal_file_sequences[0] != first_sequence:
                 raise StorageFailed(
                     "recovery",
                     f"there is no checkpoint in {checkpoint.DIRECTORY}/, and the journal begins at "
-                    f"{journal_file.journal_file_path(sequences[0])}, not at its first file",
+                    f"{journal_file.journal_file_path(journal_file_sequences[0])}, not at its first file",
                 )
-        elif first_sequence not in sequences:
+        elif first_sequence not in journal_file_sequences:
             raise StorageFailed(
                 "recovery",
                 f"{journal_file.journal_file_path(first_sequence)} is missing: the checkpoint needs it",
             )
-        for sequence in sequences:
+        for sequence in journal_file_sequences:
             if sequence >= first_sequence:
                 scan = JournalScan(self._journal_reader, self._journal_id, (), 0)
                 header = await scan.read_file_header(sequence)
@@ -356,18 +369,19 @@ class StoreRecovery:
 
         Frames are missing if the checkpoint names an LSN that the scan of the journal did not reach.
         """
-        proven_lsn = max(
+        highest_checkpointed_lsn = max(
             [begin_lsn, *(replay.checkpointed_lsn for replay in self._group_replays.values())]
         )
-        if proven_lsn < scan.next_lsn:
+        if highest_checkpointed_lsn < scan.next_lsn:
             return ()
-        return (JournalGap(scan.next_lsn, proven_lsn + 1, journal_file.DIRECTORY, 0),)
+        return (JournalGap(scan.next_lsn, highest_checkpointed_lsn + 1, journal_file.DIRECTORY, 0),)
 
     def _mark_lost_if_outdated(self, next_lsn: int, outdated_lsn: int) -> str | None:
-        """Mark all replicas as lost if the data directory is an old copy. Return the reason, or None.
+        """Stop trusting all replicas if the data directory is an old copy. Return the reason, or None.
 
         The directory is an old copy if other nodes know of a later LSN than its journal has, or if an
-        earlier run of this node recorded such an LSN (`outdated_lsn`).
+        earlier run of this node recorded such an LSN (`outdated_lsn`). Each replica is then marked as lost,
+        because it may have forgotten votes or acknowledged entries.
         """
         self._lsn_known_to_peers = max(self._lsn_known_to_peers, outdated_lsn)
         if not outdated_lsn and self._lsn_known_to_peers < next_lsn:
@@ -376,36 +390,36 @@ class StoreRecovery:
             f"other nodes heard of frame {self._lsn_known_to_peers} of this node's journal, which is not in it:"
             " the data directory is an old copy, or the journal's end is lost"
         )
-        for group in self._group_replays.values():
-            group.mark_lost(reason)
+        for group_replay in self._group_replays.values():
+            group_replay.mark_lost(reason)
         return reason
 
     def _mark_groups_lost_in_gap(self, gap: JournalGap) -> None:
         """Mark as lost each replica whose writes may have been in these unreadable journal frames."""
-        for group in self._group_replays.values():
-            if group.checkpointed_lsn < gap.resumed_lsn - 1:
-                group.mark_lost(
+        for group_replay in self._group_replays.values():
+            if group_replay.checkpointed_lsn < gap.resumed_lsn - 1:
+                group_replay.mark_lost(
                     f"frames {gap.first_lsn} to {gap.resumed_lsn - 1} of the journal cannot "
                     f"be read ({gap.path}, byte {gap.position})"
                 )
 
     async def _recover_group(self, replay: GroupReplay) -> RecoveredGroup:
         segments: SegmentLog | None = None
-        damage = replay.damage
-        if damage is None:
-            path = snapshot_path(replay.group_id, replay.generation)
+        damage_reason = replay.damage
+        if damage_reason is None:
+            snapshot_file_path = snapshot_path(replay.group_id, replay.generation)
             try:
                 # A state machine cannot start without its snapshot, and peers can supply one.
                 await snapshot_file.load_covering_log_start(
                     self._disk,
-                    path,
+                    snapshot_file_path,
                     self._logs.identity(replay.creation),
                     replay.start.end,
                     freed_by_snapshots=replay.creation.freed_by_snapshots,
                 )
                 segments = await self._open_segment_log(replay)
             except (LogCorrupt, FileNotFoundError) as error:
-                damage = str(error)
+                damage_reason = str(error)
         memberships = replay.memberships
         end = LogPosition(Term(0), Position(0))
         if segments is not None:
@@ -425,7 +439,7 @@ class StoreRecovery:
             log_starts=pending_log_starts(replay.log_starts, replay.start.end),
             lost=replay.lost_reason is not None,
         )
-        return RecoveredGroup(replay, state, segments, damage)
+        return RecoveredGroup(replay, state, segments, damage_reason)
 
     async def _open_segment_log(self, replay: GroupReplay) -> SegmentLog:
         """Open the valid part of a Raft group's segment files, and append the rest from the journal.
@@ -540,15 +554,16 @@ class StoreRecovery:
         return tuple(unknown_directories)
 
 
-def _is_newer_replica(creation: GroupCreation | None, group: GroupReplay) -> bool:
-    """Return whether a journal's creation record is that of a successor to a lost replica.
+def _is_newer_replica(creation: GroupCreation | None, group_replay: GroupReplay) -> bool:
+    """Return whether `creation` describes a newer replica that replaces the lost replica in `group_replay`.
 
-    Replay meets this if the record that deleted the lost replica is in a damaged part of the journal.
+    A replica is lost if it may have forgotten votes or entries. Recovery meets this case if the journal
+    frame that deleted the lost replica is in a damaged part of the journal.
     """
     return (
         creation is not None
-        and group.lost_reason is not None
-        and creation.local_replica_id > group.creation.local_replica_id
+        and group_replay.lost_reason is not None
+        and creation.local_replica_id > group_replay.creation.local_replica_id
     )
 
 

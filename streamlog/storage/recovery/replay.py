@@ -62,7 +62,7 @@ NO_SEGMENTS = SegmentCheckpoint(EMPTY_LOG, Position(0), 0)
 _LOG_FRAME_KINDS: Final = frozenset(
     {FrameKind.APPEND, FrameKind.TRUNCATE, FrameKind.REFERENCE, FrameKind.LOG_START}
 )
-"""The kinds of frame that depend on the log's earlier frames."""
+"""The kinds of journal frame that can be replayed only if the log's earlier frames were readable."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class JournalledEntries:
 
     begin: LogPosition
     end: LogPosition
-    """The end as journalled, before any truncation."""
+    """The log position after the last of these entries, ignoring any later truncation."""
     file_sequence: int
     position: int
     """The byte position of the first entry in the file."""
@@ -101,23 +101,36 @@ class GroupReplay:
         """Every position at which the log has started since the checkpoint."""
         self.memberships: MembershipsAt = ((Position(0), creation.membership),)
         self.log_starts: LogStartsAt = ()
-        """Entries that move the log's start and may not have taken effect yet."""
+        """The control entries that move the log's start, and that may not have taken effect yet.
+
+        Each is a pair of the entry's position and the new start.
+        """
         self.durable_end = NO_SEGMENTS
-        """The end that is known to be in the files, from the checkpoint or a later reference."""
+        """The position up to which the segment files are known to be fsynced.
+
+        It comes from the checkpoint, or from a later journal frame that refers to a large append.
+        """
         self.valid_file_end = Position(0)
         """The end of the valid data in the segment files: `durable_end`, lowered by later truncations."""
         self.terms: Sequence[tuple[Term, Position]] = ()
-        """First offset of each term, from the checkpoint's start to `terms_end`."""
+        """Pairs of a Raft term and its first position, as the checkpoint stored them.
+
+        They are valid from the log's start in that checkpoint up to `terms_end`.
+        """
         self.terms_end = Position(0)
         self.pieces: list[JournalledEntries] = []
         self.references: list[storage_pb2.SegmentReference] = []
-        """Large appends whose bytes lie in segment files."""
+        """The journal's references to large appends, which were written straight to segment files."""
         self.is_deleted = False
         self.damage: str | None = None
         self.lost_reason: str | None = None
         """Why the replica may have forgotten a vote or an acknowledged entry, or None."""
         self._is_after_journal_gap = False
-        """Whether frames were lost since the log was last known. The log is frozen meanwhile."""
+        """Whether unreadable journal frames may have changed the log.
+
+        While this is true, frames that append to the log, truncate it or move its start are skipped, until
+        one of them proves that no entries were lost.
+        """
 
     @staticmethod
     def from_checkpoint(
@@ -125,21 +138,21 @@ class GroupReplay:
     ) -> GroupReplay:
         """Return a replay that begins with the state that a checkpoint has stored for a Raft group."""
         covered_lsn = max(message.lsn, begin_lsn)
-        group = GroupReplay(group_creation_from_proto(message.creation), covered_lsn, codec)
-        group.generation = message.generation
-        group.hard_state = hard_state_from_proto(message.hard_state)
-        group.start = log_position_from_proto(message.start)
-        group.starts = [group.start]
-        group.memberships = decode_memberships(message.memberships)
-        group.log_starts = storage_codec.decode_log_starts(message.log_starts)
-        group.durable_end = segment_checkpoint_from_proto(message.durable)
-        group.valid_file_end = group.terms_end = group.durable_end.end.end
-        group.terms = storage_codec.decode_terms(message.terms)
+        replay = GroupReplay(group_creation_from_proto(message.creation), covered_lsn, codec)
+        replay.generation = message.generation
+        replay.hard_state = hard_state_from_proto(message.hard_state)
+        replay.start = log_position_from_proto(message.start)
+        replay.starts = [replay.start]
+        replay.memberships = decode_memberships(message.memberships)
+        replay.log_starts = storage_codec.decode_log_starts(message.log_starts)
+        replay.durable_end = segment_checkpoint_from_proto(message.durable)
+        replay.valid_file_end = replay.terms_end = replay.durable_end.end.end
+        replay.terms = storage_codec.decode_terms(message.terms)
         if message.needs_install:
-            group.damage = "it was damaged before"
+            replay.damage = "it was damaged before"
         if message.lost:
-            group.lost_reason = "part of the journal could not be read at an earlier start"
-        return group
+            replay.lost_reason = "part of the journal could not be read at an earlier start"
+        return replay
 
     @property
     def group_id(self) -> GroupId:

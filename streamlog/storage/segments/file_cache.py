@@ -45,7 +45,7 @@ class FileCache:
         self._open_count = 0
         """The number of descriptors in use, including files that are being opened or closed."""
         self._waiters: OrderedDict[int, asyncio.Future[None]] = OrderedDict()
-        self._waiter_count = 0
+        self._next_descriptor_waiter_id = 0
 
     @property
     def limit(self) -> int:
@@ -184,14 +184,14 @@ class FileCache:
         self._wake_one_waiter()
 
     async def _wait_for_descriptor(self) -> None:
-        key = self._waiter_count
-        self._waiter_count += 1
+        waiter_id = self._next_descriptor_waiter_id
+        self._next_descriptor_waiter_id += 1
         waiter: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-        self._waiters[key] = waiter
+        self._waiters[waiter_id] = waiter
         try:
             await waiter
         except asyncio.CancelledError:
-            self._waiters.pop(key, None)
+            self._waiters.pop(waiter_id, None)
             self._wake_one_waiter()  # If this waiter was already woken, pass the wakeup on.
             raise
 

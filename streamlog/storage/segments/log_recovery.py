@@ -43,10 +43,10 @@ async def open_log(
     files of a newer format, or OSError.
     """
     log = SegmentLog(directory, start)
-    bases = await _select_segments_to_keep(log, checkpoint)
-    state_end = await _restore_log_state(log, bases, checkpoint)
+    segment_bases = await _select_segments_to_keep(log, checkpoint)
+    state_end = await _restore_log_state(log, segment_bases, checkpoint)
     try:
-        await _open_segments(log, bases, checkpoint, state_end)
+        await _open_segments(log, segment_bases, checkpoint, state_end)
     except UnknownVersion:
         raise
     except (DamagedFile, FileNotFoundError) as error:
@@ -124,19 +124,19 @@ async def _select_segments_to_keep(log: SegmentLog, checkpoint: SegmentCheckpoin
 
 
 async def _restore_log_state(
-    log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint
+    log: SegmentLog, segment_bases: list[int], checkpoint: SegmentCheckpoint
 ) -> int:
     """Load the log's state from its newest valid `.state` file, and return that file's offset."""
     state, end = await log.saved_states.load_newest(0, checkpoint.end.end) or (LogState(), 0)
     log.saved_states.truncate(end)  # Any newer state is damaged.
-    if end == 0 and bases and bases[0] != 0:
+    if end == 0 and segment_bases and segment_bases[0] != 0:
         raise _corruption_error(log.directory, "no sound log state at or below the start")
     log.directory.state = state
     return end
 
 
 async def _open_segments(
-    log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint, state_end: int
+    log: SegmentLog, segment_bases: list[int], checkpoint: SegmentCheckpoint, state_end: int
 ) -> None:
     """Open the segment files at these base offsets, and add them to the log.
 
@@ -144,13 +144,13 @@ async def _open_segments(
     ends at `state_end`, does not cover.
     """
     directory = log.directory
-    for base, end in zip(bases, [*bases[1:], checkpoint.end.end], strict=False):
-        if end <= state_end and base != bases[-1]:
+    for base, end in zip(segment_bases, [*segment_bases[1:], checkpoint.end.end], strict=False):
+        if end <= state_end and base != segment_bases[-1]:
             segment = await Segment.open(directory, base, end)
         else:
-            position = checkpoint.position if base == checkpoint.segment_base else None
+            end_byte_position = checkpoint.position if base == checkpoint.segment_base else None
             on_frame = partial(_apply_or_check_frame, directory, state_end)
-            segment = await Segment.scan(directory, base, end, position, on_frame)
+            segment = await Segment.scan(directory, base, end, end_byte_position, on_frame)
         log.add_segment(segment)
 
 
@@ -168,16 +168,16 @@ async def _restore_log_start(log: SegmentLog) -> None:
     start = log.start
     if start.end == 0:
         state = LogState()
-        boundary = 0
+        batch_boundary = 0
     else:
         log.start = LogPosition(start.term, Position(min(start.end, log.segments[0].base)))
-        state, boundary = await log.state_at(start.end)
-        term = state.term_of(boundary - 1) if boundary else 0
-        log.start = LogPosition(start.term, Position(boundary))
-        if term and boundary < start.end:
-            log.start = log.position_at(boundary)
-    frozen = state.freeze(boundary)
-    log.log_state_at_start = frozen.serialize() if frozen is not None else None
+        state, batch_boundary = await log.state_at(start.end)
+        term = state.term_of(batch_boundary - 1) if batch_boundary else 0
+        log.start = LogPosition(start.term, Position(batch_boundary))
+        if term and batch_boundary < start.end:
+            log.start = log.position_at(batch_boundary)
+    frozen_state = state.freeze(batch_boundary)
+    log.log_state_at_start = frozen_state.serialize() if frozen_state is not None else None
 
 
 def _corruption_error(directory: SegmentDirectory, detail: str) -> LogCorrupt:

@@ -42,8 +42,11 @@ from streamlog.storage.segments.transactions import NO_TRANSACTIONS, LogTransact
 from streamlog.v1 import batch_pb2
 
 STATE_VERSION: Final = 4
-"""A state is written in the oldest version that can hold it, so that earlier releases can read it.
-Version 2 added orders, version 3 transactions, and version 4 tiers."""
+"""The newest format version of a serialized `LogState`.
+
+A state is written in the oldest version that can hold it, so that earlier releases can read it.
+Version 2 added cleaning orders, version 3 transactions, and version 4 tiers.
+"""
 PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
@@ -54,7 +57,7 @@ Each supersedes the previous one, and a leader issues one at a time, so a trunca
 older ones.
 """
 SEQUENCE_COUNT: Final = 1 << 31
-"""Sequence numbers wrap from 2^31 - 1 to 0."""
+"""The number of distinct producer sequence numbers. They wrap around from 2^31 - 1 to 0."""
 
 STATE_MAGIC: Final = b"SLLOGSTA"
 
@@ -176,9 +179,15 @@ class LogState:
         transactions: LogTransactions | None = None,
     ) -> None:
         self.transactions = transactions
-        """The transactions, or None if the log never had one. They are valid only if `exact`."""
+        """The log's open and aborted transactions, or None if the log has never had a transaction.
+
+        The value is not valid while the state is being rebuilt, which is while `exact` is False.
+        """
         self.orders = list(orders)
-        """The cleaning orders, oldest first. The list is changed in place, and is always exact."""
+        """The log's cleaning orders, oldest first.
+
+        The list is changed in place, and stays valid while the rest of the state is being rebuilt.
+        """
         self._terms = [term for term, _ in terms]
         self._term_starts = [start for _, start in terms]
         self._producers = dict(producers or {})
@@ -186,9 +195,10 @@ class LogState:
         self._are_producers_unsorted = bool(producers)
         self._data_end = data_end
         self.exact = True
-        """Whether the whole state is known. The terms and the orders always are.
+        """Whether the producers, transactions and `data_end` are valid, and need no rebuild from the files.
 
-        It is False from a truncation that is too deep to undo until `adopt` is called.
+        It is False from a truncation that is too deep to undo until `adopt` is called. The terms and the
+        cleaning orders are always valid.
         """
 
     @property
@@ -233,27 +243,28 @@ class LogState:
         return self._terms[index] if index >= 0 else 0
 
     def apply(self, header: BatchHeader, buffer: bytes, byte_position: int = 0) -> StateUndo | None:
-        """Update the terms, producers and transactions for the appended batch at byte `byte_position` of the buffer.
+        """Update the terms, producers and transactions for a batch that was appended to the log.
 
-        Return what `undo` needs to revert the update, or None while the state is being rebuilt.
+        The batch begins at `byte_position` in `buffer`. Return what `undo` needs to revert the update, or
+        None while the state is being rebuilt.
         """
         if not self._terms or header.term != self._terms[-1]:
             invariant(header.term > self.last_term, "terms ascend", term=header.term)
             self._terms.append(header.term)
             self._term_starts.append(header.raft_positions()[0])
         flags = header.format_and_flags
-        transactions = self.transactions
+        previous_transactions = self.transactions
         if flags & CONTROL:
             self._apply_control_record(header, buffer, byte_position)
         if not self.exact:
             return None
-        data_end = self._data_end
-        producer = None
+        previous_data_end = self._data_end
+        producer_undo = None
         if not flags & CONTROL:
             self._data_end = header.base_offset + header.last_offset_delta + 1
             if flags & HAS_PRODUCER:
-                producer = self._record_producer_batch(header)
-        return _new_tuple(StateUndo, (data_end, producer, transactions))
+                producer_undo = self._record_producer_batch(header)
+        return _new_tuple(StateUndo, (previous_data_end, producer_undo, previous_transactions))
 
     def _apply_control_record(self, header: BatchHeader, buffer: bytes, byte_position: int) -> None:
         record = batch_pb2.ControlRecord.FromString(header.payload(buffer, byte_position))
@@ -310,22 +321,22 @@ class LogState:
             self.forget()
             return
         self._data_end, self.transactions = undo.data_end, undo.transactions
-        change = undo.producer
-        if change is None:
+        producer_undo = undo.producer
+        if producer_undo is None:
             return
-        self._producers.pop(change.producer_id)
-        if change.before is not None:
-            self._producers[change.producer_id] = change.before
-        if change.evicted is not None:
-            producer_id, state = change.evicted
-            self._producers[producer_id] = state
+        self._producers.pop(producer_undo.producer_id)
+        if producer_undo.before is not None:
+            self._producers[producer_undo.producer_id] = producer_undo.before
+        if producer_undo.evicted is not None:
+            producer_id, evicted_entry = producer_undo.evicted
+            self._producers[producer_id] = evicted_entry
         self._are_producers_unsorted = True
 
     def truncate(self, end: int) -> None:
         """Forget the Raft terms and the cleaning orders that begin at or above `end`."""
         del self.orders[self._count_orders_below(end) :]
-        keep = bisect_left(self._term_starts, end)
-        del self._terms[keep:], self._term_starts[keep:]
+        kept_term_count = bisect_left(self._term_starts, end)
+        del self._terms[kept_term_count:], self._term_starts[kept_term_count:]
 
     def forget_below(self, start: int) -> None:
         """Forget the terms, cleaning orders and aborted transactions before the log's new start."""
@@ -371,9 +382,9 @@ class LogState:
         self.exact = True
 
     def check_sequence(
-        self, producer_id: int, epoch: int, base_sequence: int, count: int
+        self, producer_id: int, epoch: int, base_sequence: int, record_count: int
     ) -> FreshBatch | DuplicateBatch:
-        """Check the epoch and sequence number of a batch of `count` records before it is appended.
+        """Check the epoch and sequence number of a batch of `record_count` records before it is appended.
 
         Raises StreamlogError with PRODUCER_FENCED, OUT_OF_ORDER_SEQUENCE (with expected_sequence),
         DUPLICATE_SEQUENCE, or OVERLOADED while the table is being rebuilt.
@@ -395,7 +406,7 @@ class LogState:
             if base_sequence != 0:
                 raise _out_of_order_error(producer_id, epoch, base_sequence, 0)
             return FreshBatch()
-        last_sequence = (base_sequence + count - 1) % SEQUENCE_COUNT
+        last_sequence = (base_sequence + record_count - 1) % SEQUENCE_COUNT
         for batch in producer.batches:
             if (batch.base_sequence, batch.last_sequence) == (base_sequence, last_sequence):
                 return DuplicateBatch(batch.base_offset, batch.last_offset, batch.max_timestamp_ms)
@@ -433,11 +444,11 @@ class LogState:
 
     def _evict_oldest_producer(self) -> tuple[int, ProducerTableEntry]:
         if self._are_producers_unsorted:
-            by_age = sorted(
+            producers_oldest_first = sorted(
                 self._producers.items(),
                 key=lambda id_and_entry: id_and_entry[1].batches[-1].last_offset,
             )
-            self._producers = dict(by_age)
+            self._producers = dict(producers_oldest_first)
             self._are_producers_unsorted = False
         open_transactions = (self.transactions or NO_TRANSACTIONS).open
         first_producer_id = next(iter(self._producers))

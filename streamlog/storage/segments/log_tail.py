@@ -24,7 +24,10 @@ from streamlog.storage.segments.log_state import StateUndo
 TAIL_BYTES_MAX: Final = 32 * 1024 * 1024
 """Default budget of a node for written frames that stay in memory."""
 TAIL_FRAMES_MAX: Final = 10_000
-"""The most written frames that a node keeps track of, including those of deleted logs."""
+"""The maximum number of frames that a node caches in memory after writing them to segment files.
+
+Frames of deleted logs count too.
+"""
 FRAME_OVERHEAD_BYTES: Final = 400
 """The memory that a frame takes in addition to its bytes."""
 
@@ -45,7 +48,7 @@ class TailFrame:
     max_timestamp_before: int
     undo: StateUndo | None
     is_in_tail: bool = True
-    """Whether the frame is still in its tail."""
+    """Whether the frame is still among its log's in-memory frames, and was not evicted or truncated."""
 
 
 class TailMemoryBudget:
@@ -86,7 +89,10 @@ class LogTail:
         self._base_offsets: list[int] = []
         self._first_index = 0
         self._first_unwritten_index = 0
-        """Frames below this index are written. It lies between `_first_index` and `len(_frames)`."""
+        """The index in `_frames` of the oldest frame that is not yet written to its segment file.
+
+        It lies between `_first_index` and `len(_frames)`.
+        """
         self.pending_bytes = self._written_bytes = 0
 
     @property
@@ -111,38 +117,43 @@ class LogTail:
 
     def next_frames_to_write(self, end: int, bytes_max: int, frames_max: int) -> list[TailFrame]:
         """Return the oldest unwritten frames that share a segment and begin below `end`, if any."""
-        run: list[TailFrame] = []
-        size = 0
+        frames_to_write: list[TailFrame] = []
+        size_bytes = 0
         for frame in self._frames[
             self._first_unwritten_index : self._first_unwritten_index + frames_max
         ]:
             if frame.base >= end or (
-                run
+                frames_to_write
                 and (
-                    frame.segment_base != run[0].segment_base or size + len(frame.frame) > bytes_max
+                    frame.segment_base != frames_to_write[0].segment_base
+                    or size_bytes + len(frame.frame) > bytes_max
                 )
             ):
                 break
-            run.append(frame)
-            size += len(frame.frame)
-        return run
+            frames_to_write.append(frame)
+            size_bytes += len(frame.frame)
+        return frames_to_write
 
-    def mark_written(self, run: Sequence[TailFrame], kept_bytes: int | None = None) -> None:
+    def mark_written(
+        self, written_frames: Sequence[TailFrame], cached_bytes_max: int | None = None
+    ) -> None:
         """Record that the frames from `next_frames_to_write` are now in their file.
 
-        If `kept_bytes` is given, drop the oldest written frames until at most that many bytes remain.
+        If `cached_bytes_max` is given, drop the oldest written frames until at most that many bytes remain.
         """
         invariant(
-            self._frames[self._first_unwritten_index : self._first_unwritten_index + len(run)]
-            == list(run),
+            self._frames[
+                self._first_unwritten_index : self._first_unwritten_index + len(written_frames)
+            ]
+            == list(written_frames),
             "runs are written in order",
         )
-        self._first_unwritten_index += len(run)
-        size_bytes = sum([len(frame.frame) for frame in run])
+        self._first_unwritten_index += len(written_frames)
+        size_bytes = sum([len(frame.frame) for frame in written_frames])
         self.pending_bytes -= size_bytes
         self._written_bytes += size_bytes
-        self._memory_budget.add(self, run)
-        while kept_bytes is not None and self._written_bytes > kept_bytes:
+        self._memory_budget.add(self, written_frames)
+        while cached_bytes_max is not None and self._written_bytes > cached_bytes_max:
             self.drop_oldest(oldest_frame := self._frames[self._first_index])
             self._memory_budget.forget(oldest_frame)
 

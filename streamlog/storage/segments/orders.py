@@ -43,7 +43,7 @@ class Erasure:
 
     @classmethod
     def from_keys(cls, keys: Sequence[bytes], salt: bytes) -> Erasure:
-        """Return the erasure of these keys."""
+        """Build the set of salted SHA-256 digests that identifies these record keys for erasure."""
         return cls(salt, frozenset(hashlib.sha256(salt + key).digest() for key in keys))
 
     def covers(self, key: bytes) -> bool:
@@ -196,7 +196,7 @@ class CleaningOrder:
 
 
 NO_ORDER: Final = CleaningOrder()
-"""The order that is in force before the first one. It asks for nothing."""
+"""The empty cleaning order, which applies until a log has its first one. It removes nothing."""
 
 
 def cleaning_order_in_frame(
@@ -254,7 +254,10 @@ class LogsToClean:
 
     def __init__(self) -> None:
         self.since_ms: dict[GroupId, float] = {}
-        """The monotonic time at which each log was first added since the last `take_all`."""
+        """Maps each Raft group that waits for the cleaner to the monotonic time at which it was first added.
+
+        `take_all` empties the map.
+        """
         self._log_added = asyncio.Event()
 
     def add(self, group_id: GroupId, now_ms: float) -> None:

@@ -60,9 +60,9 @@ class SavedLogStates:
 
         A new file is discarded again if the log was truncated below its offset during the write.
         """
-        for end, frozen in list(self._unsaved_states.items()):
-            await self.save(end, frozen.serialize())
-            if self._unsaved_states.get(end) is frozen:
+        for end, frozen_state in list(self._unsaved_states.items()):
+            await self.save(end, frozen_state.serialize())
+            if self._unsaved_states.get(end) is frozen_state:
                 del self._unsaved_states[end]
             else:
                 self._discard(end)
@@ -71,9 +71,10 @@ class SavedLogStates:
         )  # A dict that was emptied keeps its former size.
 
     async def load_newest(self, lowest_end: int, highest_end: int) -> tuple[LogState, int] | None:
-        """Return the newest readable log state whose end offset is in [first, last], with that offset.
+        """Return the newest readable log state whose end offset is in a range, together with that offset.
 
-        Return None if there is no such state. Raises UnknownVersion or OSError.
+        The range includes both `lowest_end` and `highest_end`. Return None if there is no such state.
+        Raises UnknownVersion or OSError.
         """
         for end in sorted({*self._saved, *self._unsaved_states}, reverse=True):
             if lowest_end <= end <= highest_end:
@@ -82,16 +83,17 @@ class SavedLogStates:
                     return state, end
         return None
 
-    async def delete_below(self, first_base: int, former_start: int) -> None:
+    async def delete_below(self, first_segment_base: int, former_start: int) -> None:
         """Remove the `.state` files that are no longer needed after the log's start has moved.
 
-        Those are the files below `first_base` or below `former_start`, except the file at `first_base`. Raises
-        OSError.
+        `first_segment_base` is the base offset of the first remaining segment, and `former_start` is the log's
+        start before the move. The files below either offset are removed, except the file at `first_segment_base`.
+        Raises OSError.
         """
         for end in [
             state_end
             for state_end in self._saved
-            if state_end < first_base or first_base < state_end < former_start
+            if state_end < first_segment_base or first_segment_base < state_end < former_start
         ]:
             self._saved.pop(end, None)
             await self._directory.remove(file_name(end, STATE_SUFFIX))

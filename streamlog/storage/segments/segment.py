@@ -1,13 +1,15 @@
 """Implements one segment of a log, from its creation to its deletion.
 
-    create          make an empty segment, in memory only
-    append, seal    add frames until the log begins another segment; the log's tail has the bytes
-    write           write bytes to the file, which the first write creates
-    save_index      save a sealed segment's index, which may then be evicted from memory
-    read            read from the file and check every byte, for consumers, followers and scrubbing
-    truncate, cut   truncate in memory at once, and cut the file when the truncation is durable
-    stage_copy, replace_by_copy    repair the file with another replica's bytes
-    retire, delete  remove the file after a truncation, or when the log's start has passed it
+- `create` makes an empty segment, in memory only.
+- `append` adds frames until the log begins another segment and calls `seal`. The log's in-memory
+  tail holds the frames' bytes.
+- `write` writes bytes to the file, which the first write creates.
+- `save_index` saves a sealed segment's index, which may then be evicted from memory.
+- `read` reads from the file and checks every byte, for consumers, followers and scrubbing.
+- `truncate` truncates in memory at once, and `truncate_file` follows when that is durable.
+- `download_repair_copy` and `replace_with_repair_copy` repair the file from another replica.
+- `mark_files_for_removal` is called after a truncation has dropped the segment, and `delete` when
+  the log's start has passed it.
 
 `segment_log` decides the order of these steps. After a restart, the log loads its segments with
 `open` and `scan`.
@@ -66,7 +68,11 @@ _DATA_LOSS_ERRNOS: Final = frozenset((errno.EIO, errno.ENOENT))
 FetchedEntries = tuple[tuple[EntryMeta, ...], bytes]
 """Entries whose checksums were checked, and their frames."""
 FetchCopy = Callable[[Position, Position], Awaitable[FetchedEntries]]
-"""Fetches frames from another replica: at least one, from the first offset up to at most the second."""
+"""A callback that fetches frames from another replica, to repair a damaged segment.
+
+It takes a start and an end position, and returns at least one frame from the start on. The frames
+may stop before the end.
+"""
 
 
 @dataclass(slots=True, eq=False)
@@ -84,7 +90,7 @@ class Segment:
     end: int
     """The exclusive end offset."""
     size: int
-    """Position at which the last frame ends."""
+    """The segment's size in bytes, including its header and the frames that are not written yet."""
     created_at_ms: int
     index: SegmentIndex | None = None
     sealed: bool = False
@@ -92,9 +98,9 @@ class Segment:
     index_saved: bool = False
     """Whether the index files are up to date, so that the index may be evicted from memory."""
     file_bytes: int = 0
-    """The number of bytes handed to the file, or 0 if there is no file yet."""
+    """The size of the segment's file, including writes in progress, or 0 if there is no file yet."""
     pending_cut_bytes: int | None = None
-    """The file must be cut to this size before anything is written to it."""
+    """The size to which the file must be truncated before the next write, or None if it need not be."""
     last_timestamp_ms: int | None = None
     """The largest timestamp of a sealed segment whose index is not in memory, or None if unknown."""
 
@@ -133,12 +139,12 @@ class Segment:
         directory: SegmentDirectory,
         base: int,
         end: int,
-        position: int | None,
+        end_byte_position: int | None,
         on_frame: Callable[[BatchHeader, bytes], object],
     ) -> Segment:
         """Open a segment and check its frames up to `end`. Later bytes are cut off before any write.
 
-        `position` is the byte position of `end` for the active segment, and None for an older segment.
+        `end_byte_position` is the byte position of `end` for the active segment, and None for an older segment.
         Raises the same errors as `scan_segment`.
         """
         async with directory.resources.files.use_file(directory.path_of(base)) as file:
@@ -148,7 +154,7 @@ class Segment:
                 base,
                 interval=directory.settings().index_interval_bytes,
                 stop_offset=end,
-                stop_position=position,
+                stop_position=end_byte_position,
                 visit=on_frame,
             )
             size_bytes = await file.size()
@@ -161,7 +167,7 @@ class Segment:
             scanned_segment.index,
             file_bytes=size_bytes,
         )
-        if position is None:
+        if end_byte_position is None:
             segment.seal()
         segment._schedule_file_truncation()
         return segment
@@ -199,8 +205,8 @@ class Segment:
         """
         directory = self.directory
         buffers = list(frames)
-        create = self.file_bytes == 0
-        if create:
+        is_new_file = self.file_bytes == 0
+        if is_new_file:
             invariant(position == SEGMENT_INFO_BYTES, "a file is written from its beginning")
             position = 0
             buffers.insert(0, self._encode_header())
@@ -208,7 +214,7 @@ class Segment:
         self.file_bytes = max(self.file_bytes, position + sum(map(len, buffers)))
         directory.unsynced_files[file_name(self.base, SEGMENT_SUFFIX)] = None
         path = directory.path_of(self.base)
-        async with directory.resources.files.use_file(path, create=create, write=True) as file:
+        async with directory.resources.files.use_file(path, create=is_new_file, write=True) as file:
             await file.write(position, buffers)
 
     async def save_index(self) -> None:
@@ -230,12 +236,17 @@ class Segment:
 
     # Reading.
 
-    def read_nowait(self, start: int, end: int, max_bytes: int, readable_to: int) -> bytes | None:
-        """Read like `read`, but also return None if the read would have to wait."""
+    def read_nowait(
+        self, start: int, end: int, max_bytes: int, readable_end_byte: int
+    ) -> bytes | None:
+        """Return checked frames from the segment's file, or None if the read would have to wait.
+
+        This is the non-blocking form of `read`, and takes the same arguments.
+        """
         file = self.directory.resources.files.get_if_open(self.directory.path_of(self.base))
         if self.index is None or file is None:
             return None
-        plan = plan_read(self.index, start, end, max_bytes, readable_to)
+        plan = plan_read(self.index, start, end, max_bytes, readable_end_byte)
         data = file.read_nowait(plan.position, plan.length)
         if data is None:
             return None
@@ -243,11 +254,10 @@ class Segment:
         return self._extract_frames(plan, data, start, end, max_bytes)
 
     async def read(self, start: int, end: int, max_bytes: int, readable_to: int) -> bytes | None:
-        """Return checked frames, from the one that holds `start` to the last that begins below
-        `end`.
+        """Return checked frames, from the one that holds `start` to the last that begins below `end`.
 
-        `readable_to` is the byte position up to which frames are in the file. Return None if the
-        log may have changed meanwhile, in which case the caller must retry. Raises LogCorrupt.
+        `readable_to` is the byte position up to which frames are in the file. Return None if the log may
+        have changed meanwhile, in which case the caller must retry. Raises LogCorrupt.
         """
         directory = self.directory
         if self.index is None:
@@ -396,8 +406,8 @@ class Segment:
 
     async def delete(self) -> None:
         """Remove the segment's file and its index files. Raises OSError."""
-        for kind in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-            await self.directory.remove(file_name(self.base, kind))
+        for suffix in (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+            await self.directory.remove(file_name(self.base, suffix))
 
     # Private helpers.
 
@@ -410,9 +420,9 @@ class Segment:
         self.size = SEGMENT_INFO_BYTES
         self.sealed = False
         self.is_size_known = True
-        interval = self.directory.settings().index_interval_bytes
-        head_crc = google_crc32c.value(self._encode_header())
-        self.index = SegmentIndex(self.base, SEGMENT_INFO_BYTES, head_crc, interval)
+        index_interval_bytes = self.directory.settings().index_interval_bytes
+        header_crc = google_crc32c.value(self._encode_header())
+        self.index = SegmentIndex(self.base, SEGMENT_INFO_BYTES, header_crc, index_interval_bytes)
 
     def _schedule_file_truncation(self) -> None:
         if self.file_bytes > self.size:
@@ -421,8 +431,8 @@ class Segment:
     def _mark_index_for_removal(self) -> None:
         self.directory.resources.indexes.forget(self)
         if self.sealed:
-            for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
-                self.directory.obsolete_files[file_name(self.base, kind)] = None
+            for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX):
+                self.directory.obsolete_files[file_name(self.base, suffix)] = None
         self.index_saved = False
 
     async def _load_saved_index(self) -> SegmentIndex | None:

@@ -44,7 +44,9 @@ class SegmentDirectory:
         self.state = LogState()
         """Terms and producers up to the log's end."""
         self.truncations = 0
-        """Counts truncations and moves of the start. Code that awaits compares it to detect either.
+        """The number of times that the log was truncated or its start was moved.
+
+        Code compares the count before and after an `await`, to detect that the log changed meanwhile.
         """
         self.closed = False
         """Whether the log is closed. Missing files then do not count as damage."""

@@ -40,11 +40,11 @@ STATE_SUFFIX: Final = "state"
 TEMPORARY_SUFFIX: Final = "tmp"
 
 _SUFFIXES: Final = (SEGMENT_SUFFIX, INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
-_CHECKED_FROM: Final = 7
+_HEADER_CHECKSUMMED_FROM_BYTE: Final = 7
 _HEAD = struct.Struct("<HBI")
-_REST = struct.Struct("<BIBQBQBQBIBQBQBq")
-_HEAD_TAGS: Final = (0x4512, 0x0D)
-_REST_TAGS: Final = (0x15, 0x19, 0x21, 0x29, 0x35, 0x39, 0x41, 0x49)
+_HEADER_FIELDS_LAYOUT = struct.Struct("<BIBQBQBQBIBQBQBq")
+_HEADER_PREFIX_TAGS: Final = (0x4512, 0x0D)
+_HEADER_FIELD_TAGS: Final = (0x15, 0x19, 0x21, 0x29, 0x35, 0x39, 0x41, 0x49)
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class SegmentInfo:
     identity: SegmentIdentity
     base_offset: int
     created_at_ms: int
-    """Wall clock of the node, Unix milliseconds."""
+    """When the segment was created, in Unix milliseconds on the node's wall clock."""
 
     def encode(self) -> bytes:
         """Return the serialized header, which is the first 71 bytes of a segment file."""
@@ -81,10 +81,12 @@ class SegmentInfo:
             self.created_at_ms,
         )
         fields = [
-            part for tag_and_value in zip(_REST_TAGS, values, strict=True) for part in tag_and_value
+            part
+            for tag_and_value in zip(_HEADER_FIELD_TAGS, values, strict=True)
+            for part in tag_and_value
         ]
-        packed_fields = _REST.pack(*fields)
-        return _HEAD.pack(*_HEAD_TAGS, google_crc32c.value(packed_fields)) + packed_fields
+        packed_fields = _HEADER_FIELDS_LAYOUT.pack(*fields)
+        return _HEAD.pack(*_HEADER_PREFIX_TAGS, google_crc32c.value(packed_fields)) + packed_fields
 
 
 @value_object
@@ -113,13 +115,13 @@ def decode_segment_info(path: str, data: bytes) -> SegmentInfo:
     """Decode the header from the first bytes of a file. Raises DamagedFile or UnknownVersion."""
     if len(data) < SEGMENT_INFO_BYTES:
         raise DamagedFile(path, f"{len(data)} bytes, too few for a segment's head")
-    begin, crc_tag, checksum = _HEAD.unpack_from(data)
-    if (begin, crc_tag) != _HEAD_TAGS:
+    message_tag_and_length, crc_tag, checksum = _HEAD.unpack_from(data)
+    if (message_tag_and_length, crc_tag) != _HEADER_PREFIX_TAGS:
         raise DamagedFile(path, "does not begin as a segment")
-    if google_crc32c.value(data[_CHECKED_FROM:SEGMENT_INFO_BYTES]) != checksum:
+    if google_crc32c.value(data[_HEADER_CHECKSUMMED_FROM_BYTE:SEGMENT_INFO_BYTES]) != checksum:
         raise DamagedFile(path, "the CRC32C of the segment's head is wrong")
-    fields = _REST.unpack_from(data, _CHECKED_FROM)
-    if fields[::2] != _REST_TAGS:
+    fields = _HEADER_FIELDS_LAYOUT.unpack_from(data, _HEADER_CHECKSUMMED_FROM_BYTE)
+    if fields[::2] != _HEADER_FIELD_TAGS:
         raise DamagedFile(path, "the segment's head has other tags")
     (
         version,
@@ -148,16 +150,20 @@ def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base
 
 
 def check_frame_belongs_to_log(
-    header: BatchHeader, identity: SegmentIdentity, base: int, position: int
+    header: BatchHeader, identity: SegmentIdentity, base: int, error_byte_position: int
 ) -> None:
-    """Raise CorruptFrame, at `position`, unless the frame belongs to this log and begins at `base`.
+    """Raise CorruptFrame, at `error_byte_position`, unless the frame belongs to this log and begins at `base`.
 
     A frame with a valid checksum may still have been meant for another location.
     """
     if (header.topic_id, header.partition) != (identity.topic_id, identity.partition):
-        raise CorruptFrame(position, f"is of topic {header.topic_id}, partition {header.partition}")
+        raise CorruptFrame(
+            error_byte_position, f"is of topic {header.topic_id}, partition {header.partition}"
+        )
     if (actual_base := header.raft_positions()[0]) != base:
-        raise CorruptFrame(position, f"the batch begins at log position {actual_base}, not {base}")
+        raise CorruptFrame(
+            error_byte_position, f"the batch begins at log position {actual_base}, not {base}"
+        )
 
 
 def file_name(offset: int, suffix: str) -> str:
@@ -167,7 +173,7 @@ def file_name(offset: int, suffix: str) -> str:
 
 def parse_file_name(name: str) -> tuple[int, str] | None:
     """Return the offset and suffix in the name of a segment, index or `.state` file, or else None."""
-    number, _, suffix = name.partition(".")
-    if suffix in _SUFFIXES and len(number) == 20 and number.isdecimal():
-        return int(number), suffix
+    offset_digits, _, suffix = name.partition(".")
+    if suffix in _SUFFIXES and len(offset_digits) == 20 and offset_digits.isdecimal():
+        return int(offset_digits), suffix
     return None

@@ -58,7 +58,7 @@ class IndexHeader:
     base: int
     end: int
     data_bytes: int
-    """Position at which the segment's last frame ends."""
+    """The byte position in the segment file at which the last frame ends."""
     max_timestamp_ms: int
 
 
@@ -88,7 +88,7 @@ class SegmentIndex:
         self.timestamps = array("q")
         self.time_offsets = array("Q")
         self.last_range_crc = 0
-        """CRC32C of the range that is not closed yet."""
+        """The running CRC32C of the frames that were appended since the index's last offset entry."""
         self.max_timestamp_ms = NO_TIMESTAMP
         self.sealed = False
 
@@ -120,27 +120,32 @@ class SegmentIndex:
                 self.timestamps.append(timestamp_ms)
                 self.time_offsets.append(self.offsets[-1])
 
-    def undo(self, position: int, open_crc: int, max_timestamp_ms: int) -> None:
-        """Revert to the state before the frame at `position` was appended.
+    def undo(self, position: int, previous_range_crc: int, max_timestamp_ms: int) -> None:
+        """Revert the indexes to their state before the frame at the byte `position` was appended.
 
-        `open_crc` and `max_timestamp_ms` are the values from that moment.
+        `previous_range_crc` and `max_timestamp_ms` are the values that `last_range_crc` and the largest timestamp had
+        before that append.
         """
         self.sealed = False
-        keep = max(1, bisect_left(self.positions, position))
-        del self.offsets[keep:], self.positions[keep:], self.crcs[keep:]
-        self.last_range_crc = open_crc
-        risen_in = None
+        kept_entry_count = max(1, bisect_left(self.positions, position))
+        del (
+            self.offsets[kept_entry_count:],
+            self.positions[kept_entry_count:],
+            self.crcs[kept_entry_count:],
+        )
+        self.last_range_crc = previous_range_crc
+        removed_time_entry_offset = None
         while self.timestamps and self.timestamps[-1] > max_timestamp_ms:
             self.timestamps.pop()
-            risen_in = self.time_offsets.pop()
+            removed_time_entry_offset = self.time_offsets.pop()
         if (
-            risen_in is not None
+            removed_time_entry_offset is not None
             and max_timestamp_ms != NO_TIMESTAMP
             and (not self.timestamps or self.timestamps[-1] < max_timestamp_ms)
         ):
             # The entry was raised in place within its range: put back what it was.
             self.timestamps.append(max_timestamp_ms)
-            self.time_offsets.append(risen_in)
+            self.time_offsets.append(removed_time_entry_offset)
         self.max_timestamp_ms = max_timestamp_ms
 
     def seal(self, end: int, position: int) -> None:
@@ -164,9 +169,9 @@ class SegmentIndex:
 
     def encode_offset_index(self) -> bytes:
         """Return the content of a sealed segment's `.index` file."""
-        head = self._encode_header(len(self.offsets))
+        header = self._encode_header(len(self.offsets))
         return (
-            head
+            header
             + _encode_column(self.offsets)
             + _encode_column(self.positions)
             + _encode_column(self.crcs)
@@ -174,15 +179,19 @@ class SegmentIndex:
 
     def encode_time_index(self) -> bytes:
         """Return the content of a sealed segment's `.timeindex` file."""
-        head = self._encode_header(len(self.timestamps))
-        return head + _encode_column(self.timestamps) + _encode_column(self.time_offsets)
+        header = self._encode_header(len(self.timestamps))
+        return header + _encode_column(self.timestamps) + _encode_column(self.time_offsets)
 
-    def _encode_header(self, count: int) -> bytes:
+    def _encode_header(self, entry_count: int) -> bytes:
         invariant(self.sealed, "only a sealed index is saved")
-        head = _HEAD.pack(
-            count, self.offsets[0], self.offsets[-1], self.positions[-1], self.max_timestamp_ms
+        header_fields = _HEAD.pack(
+            entry_count,
+            self.offsets[0],
+            self.offsets[-1],
+            self.positions[-1],
+            self.max_timestamp_ms,
         )
-        return head + _HEAD_CRC.pack(google_crc32c.value(head))
+        return header_fields + _HEAD_CRC.pack(google_crc32c.value(header_fields))
 
     def _close_range(self, offset: int, position: int) -> None:
         self.offsets.append(offset)
@@ -195,43 +204,52 @@ def decode_index_header(path: str, content: bytes) -> IndexHeader:
     """Decode the header from the first 40 bytes of the content. Raises DamagedFile."""
     if len(content) < INDEX_HEAD_BYTES:
         raise DamagedFile(path, f"{len(content)} bytes, too few for an index")
-    head = content[: _HEAD.size]
-    if _HEAD_CRC.unpack_from(content, _HEAD.size) != (google_crc32c.value(head),):
+    header_fields = content[: _HEAD.size]
+    if _HEAD_CRC.unpack_from(content, _HEAD.size) != (google_crc32c.value(header_fields),):
         raise DamagedFile(path, "the CRC32C of the index's head is wrong")
-    return IndexHeader(*_HEAD.unpack(head))
+    return IndexHeader(*_HEAD.unpack(header_fields))
 
 
-def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> SegmentIndex:
+def decode_index(
+    path: str, offset_index_content: bytes, time_index_content: bytes, interval: int
+) -> SegmentIndex:
     """Decode a complete segment's index from the contents of its `.index` and `.timeindex` files.
 
     Raises DamagedFile, which names `path`.
     """
-    header = decode_index_header(path, offsets)
-    time_header = decode_index_header(path, times)
+    header = decode_index_header(path, offset_index_content)
+    time_header = decode_index_header(path, time_index_content)
     offset_count = header.entry_count
     timestamp_count = time_header.entry_count
     header_bytes = INDEX_HEAD_BYTES
     if (
-        len(offsets) != header_bytes + 16 * offset_count
-        or len(times) != header_bytes + 16 * timestamp_count
+        len(offset_index_content) != header_bytes + 16 * offset_count
+        or len(time_index_content) != header_bytes + 16 * timestamp_count
         or offset_count == 0
     ):
         raise DamagedFile(
             path,
-            f"{len(offsets)} and {len(times)} bytes for {offset_count} and {timestamp_count} entries",
+            f"{len(offset_index_content)} and {len(time_index_content)} bytes for {offset_count} and {timestamp_count} entries",
         )
     if replace(header, entry_count=0) != replace(time_header, entry_count=0):
         raise DamagedFile(
             path, f"the two indexes are of different moments: {header}, {time_header}"
         )
     index = SegmentIndex(header.base, 0, 0, interval)
-    index.offsets = _decode_column("Q", offsets[header_bytes : header_bytes + 8 * offset_count])
-    index.positions = _decode_column(
-        "I", offsets[header_bytes + 8 * offset_count : header_bytes + 12 * offset_count]
+    index.offsets = _decode_column(
+        "Q", offset_index_content[header_bytes : header_bytes + 8 * offset_count]
     )
-    index.crcs = _decode_column("I", offsets[header_bytes + 12 * offset_count :])
-    index.timestamps = _decode_column("q", times[header_bytes : header_bytes + 8 * timestamp_count])
-    index.time_offsets = _decode_column("Q", times[header_bytes + 8 * timestamp_count :])
+    index.positions = _decode_column(
+        "I",
+        offset_index_content[header_bytes + 8 * offset_count : header_bytes + 12 * offset_count],
+    )
+    index.crcs = _decode_column("I", offset_index_content[header_bytes + 12 * offset_count :])
+    index.timestamps = _decode_column(
+        "q", time_index_content[header_bytes : header_bytes + 8 * timestamp_count]
+    )
+    index.time_offsets = _decode_column(
+        "Q", time_index_content[header_bytes + 8 * timestamp_count :]
+    )
     index.max_timestamp_ms = header.max_timestamp_ms
     index.sealed = True
     return index
@@ -239,23 +257,27 @@ def decode_index(path: str, offsets: bytes, times: bytes, interval: int) -> Segm
 
 async def save_index(disk: Disk, path: str, time_path: str, index: SegmentIndex) -> None:
     """Durably write a complete segment's `.index` and `.timeindex` files. Raises OSError."""
-    offsets = index.encode_offset_index()
-    times = index.encode_time_index()
-    await write_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION, offsets)
-    await write_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION, times)
+    offset_index_content = index.encode_offset_index()
+    time_index_content = index.encode_time_index()
+    await write_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION, offset_index_content)
+    await write_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION, time_index_content)
 
 
-async def load_index(disk: Disk, path: str, time_path: str, interval: int) -> SegmentIndex | None:
+async def load_index(
+    disk: Disk, path: str, time_path: str, interval_bytes: int
+) -> SegmentIndex | None:
     """Load a segment's `.index` and `.timeindex` files. Return None if either is missing or damaged.
 
     Raises UnknownVersion or OSError.
     """
     try:
-        offsets = await read_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION)
-        times = await read_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION)
-        if offsets is None or times is None:
+        offset_index_file = await read_sealed(disk, path, OFFSET_INDEX_MAGIC, INDEX_VERSION)
+        time_index_file = await read_sealed(disk, time_path, TIME_INDEX_MAGIC, INDEX_VERSION)
+        if offset_index_file is None or time_index_file is None:
             return None
-        return decode_index(path, offsets.content, times.content, interval)
+        return decode_index(
+            path, offset_index_file.content, time_index_file.content, interval_bytes
+        )
     except UnknownVersion:
         raise
     except DamagedFile:
@@ -269,8 +291,8 @@ def _encode_column(values: array[int]) -> bytes:
     return values.tobytes()
 
 
-def _decode_column(kind: str, data: bytes) -> array[int]:
-    values: array[int] = array(kind, data)
+def _decode_column(array_typecode: str, data: bytes) -> array[int]:
+    values: array[int] = array(array_typecode, data)
     if sys.byteorder == "big":
         values.byteswap()
     return values

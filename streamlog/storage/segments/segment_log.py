@@ -54,9 +54,10 @@ WRITE_BYTES_MAX: Final = 8 * 1024 * 1024
 WRITE_BUFFERS_MAX: Final = 512
 """The maximum number of buffers in one write call. The operating system allows 1,024."""
 TRIM_SEGMENTS_MAX: Final = 8
-"""A log has at most this many segments that were closed by trims, which may follow every record.
+"""The maximum number of a log's segments that were closed early because the log's start moved.
 
-Half of them are reserved for the trims that delete records of the active segment.
+Such a move (a trim) may follow every record. Half of these segments are reserved for the trims that
+delete records of the active segment.
 """
 STATE_REBUILD_READ_BYTES: Final = 1024 * 1024
 
@@ -78,18 +79,23 @@ class SegmentLog:
         self.tail = LogTail(directory.resources.tail_memory)
         self._segment_base_offsets: list[int] = []
         self._ends_of_segments_rolled_by_trim: list[int] = []
-        """The ends of the segments that trims have closed."""
+        """The end positions of the segments that were closed early because the log's start moved."""
         self._appended_end: LogPosition | None = None
         """The log's end after the last append, or None if nothing was appended since a truncation."""
         self._lowest_truncation: SegmentCheckpoint | None = None
-        """The lowest truncation since the latest `checkpoint` call began."""
+        """The lowest position to which the log was truncated since the latest `checkpoint` call began."""
         self._write_end_offset = 0
-        """The write in progress skips frames at or above this offset. Truncations lower it."""
+        """The offset at which the running `write_pending_frames` call stops. Truncations lower it."""
         self._may_need_file_truncation = True
-        """False once all segments were seen to need no cut, so that writes need not visit them."""
+        """Whether any segment's file may still have to be truncated.
+
+        It is False once all segments were checked, so that later writes need not check them again.
+        """
         self._is_first_file_truncation = True
-        """True until the first `cut_files`. Until then only leftovers from before the log was
-        opened need cutting, so no truncation has to become durable first.
+        """Whether `cut_files`, which applies truncations to the segment files, has never been called.
+
+        Until then, only leftovers from before the log was opened must be removed, so no truncation has to
+        become durable first.
         """
 
     @classmethod
@@ -124,11 +130,11 @@ class SegmentLog:
         directory.obsolete_files = dict.fromkeys(await disk.list_directory(directory.path))
         log = cls(directory, start)
         log.begin_segment(start.end)
-        frozen = directory.state.freeze(start.end)
-        assert frozen is not None
+        frozen_state = directory.state.freeze(start.end)
+        assert frozen_state is not None
         if start.end > 0:
-            log.saved_states.add(frozen)
-        log.log_state_at_start = frozen.serialize()
+            log.saved_states.add(frozen_state)
+        log.log_state_at_start = frozen_state.serialize()
         return log
 
     async def close(self) -> None:
@@ -203,11 +209,11 @@ class SegmentLog:
         A new segment also begins if `orders.must_begin_segment` is true for the first frame.
         """
         total_bytes = sum(map(len, frames))
-        moves_start = bool(entries) and entries[0].control and must_begin_segment(frames[0])
+        needs_new_segment = bool(entries) and entries[0].control and must_begin_segment(frames[0])
         for entry in entries:
             if entry.log_start is not None and self._reserve_segment_roll_for_trim(entry.log_start):
-                moves_start = True
-        if self._must_roll(total_bytes, moves_start):
+                needs_new_segment = True
+        if self._must_roll(total_bytes, needs_new_segment):
             self.roll()
         active_segment = self.segments[-1]
         state = self.directory.state
@@ -273,25 +279,26 @@ class SegmentLog:
         self._may_need_file_truncation = True
 
     def _reserve_segment_roll_for_trim(self, start: Position) -> bool:
-        """Return whether a trim of the log may close the active segment, within TRIM_SEGMENTS_MAX.
+        """Return whether a move of the log's start to `start` may close the active segment early.
 
-        If so, count the segment against that limit.
+        TRIM_SEGMENTS_MAX limits the number of segments that are closed for this reason. If the result is
+        True, the segment is counted against that limit.
         """
-        ends = self._ends_of_segments_rolled_by_trim = [
+        rolled_segment_ends = self._ends_of_segments_rolled_by_trim = [
             end
             for end in self._ends_of_segments_rolled_by_trim
             if end > self._segment_base_offsets[0]
         ]
-        if len(ends) >= TRIM_SEGMENTS_MAX // (1 if start > self.active.base else 2):
+        if len(rolled_segment_ends) >= TRIM_SEGMENTS_MAX // (1 if start > self.active.base else 2):
             return False
-        ends.append(self.active.end)
+        rolled_segment_ends.append(self.active.end)
         return True
 
-    def _must_roll(self, size_bytes: int, moves_start: bool) -> bool:
+    def _must_roll(self, size_bytes: int, needs_new_segment: bool) -> bool:
         active_segment = self.segments[-1]
         if active_segment.end == active_segment.base:
             return False
-        if moves_start:
+        if needs_new_segment:
             return True
         settings = self.directory.settings()
         if active_segment.size + size_bytes > settings.segment_bytes:
@@ -363,7 +370,7 @@ class SegmentLog:
         """
         self._is_first_file_truncation = False
         truncations_before = self.directory.truncations
-        cuts = [
+        segments_and_new_sizes = [
             (segment, segment.pending_cut_bytes)
             for segment in self.segments
             if segment.pending_cut_bytes is not None
@@ -371,7 +378,7 @@ class SegmentLog:
         unknown_size_segments = [segment for segment in self.segments if not segment.is_size_known]
         for name in list(self.directory.obsolete_files):
             await self.directory.remove(name)
-        for segment, size_bytes in cuts:
+        for segment, size_bytes in segments_and_new_sizes:
             await segment.truncate_file(size_bytes)
         for segment in unknown_size_segments:
             while self.directory.truncations == truncations_before and not segment.is_size_known:
@@ -418,14 +425,20 @@ class SegmentLog:
             invariant(self._is_first_file_truncation, "files are cut before they are written again")
             await self.cut_files()
         tail = self.tail
-        while run := tail.next_frames_to_write(
+        while frames_to_write := tail.next_frames_to_write(
             self._write_end_offset, WRITE_BYTES_MAX, WRITE_BUFFERS_MAX
         ):
-            segment = self.segment_of(run[0].base)
-            invariant(segment.base == run[0].segment_base, "a frame's segment is the one it names")
-            await segment.write(run[0].position, [frame.frame for frame in run])
+            segment = self.segment_of(frames_to_write[0].base)
+            invariant(
+                segment.base == frames_to_write[0].segment_base,
+                "a frame's segment is the one it names",
+            )
+            await segment.write(
+                frames_to_write[0].position, [frame.frame for frame in frames_to_write]
+            )
             tail.mark_written(
-                [frame for frame in run if frame.is_in_tail], self.directory.settings().tail_bytes
+                [frame for frame in frames_to_write if frame.is_in_tail],
+                self.directory.settings().tail_bytes,
             )
 
     async def write_and_sync(self) -> None:
@@ -440,13 +453,17 @@ class SegmentLog:
         instead.
         """
         self._lowest_truncation = None
-        target = self._checkpoint_at_end()
+        end_before_sync = self._checkpoint_at_end()
         await self.write_pending_frames()
         await self.directory.sync()
         await self.saved_states.save_pending()
         await self._save_indexes()
-        cut = self._lowest_truncation
-        return cut if cut is not None and cut.end.end < target.end.end else target
+        lowest_truncation = self._lowest_truncation
+        return (
+            lowest_truncation
+            if lowest_truncation is not None and lowest_truncation.end.end < end_before_sync.end.end
+            else end_before_sync
+        )
 
     async def _save_indexes(self) -> None:
         for segment in self.segments[:-1]:
@@ -470,7 +487,10 @@ class SegmentLog:
     # Reading.
 
     def read_nowait(self, start: Position, end: Position, max_bytes: int) -> bytes | None:
-        """Read like `read`, but return None if the read would have to wait for the disk."""
+        """Return whole frames from `start` up to `end`, or None if the read would have to wait for the disk.
+
+        This is the non-blocking form of `read`.
+        """
         end = self._check_range(start, end, self.start.end)
         if start >= end:
             return b""
@@ -507,15 +527,15 @@ class SegmentLog:
     ) -> bytes:
         while True:
             lowest_position = self.segments[0].base if below_start else self.start.end
-            limit = self._check_range(start, end, lowest_position)
-            if start >= limit:
+            read_end = self._check_range(start, end, lowest_position)
+            if start >= read_end:
                 return b""
             first_in_memory = self.tail.first if from_memory else self.tail.oldest_unwritten_frame
             if first_in_memory is not None and start >= first_in_memory.base:
-                return self._read_from_tail(start, limit, max_bytes) if from_memory else b""
+                return self._read_from_tail(start, read_end, max_bytes) if from_memory else b""
             segment = self.segment_of(start)
             frames = await segment.read(
-                start, limit, max_bytes, _readable_file_end(segment, first_in_memory)
+                start, read_end, max_bytes, _readable_file_end(segment, first_in_memory)
             )
             if frames is not None:
                 return frames
@@ -553,9 +573,9 @@ class SegmentLog:
         active_segment = self.active
         if not extents or extents[-1].end != active_segment.end:
             return []
-        age_ms = self.directory.settings().segment_age_ms
+        segment_age_max_ms = self.directory.settings().segment_age_ms
         if active_segment.end > active_segment.base and is_active_segment_due_to_roll(
-            extents[-1], policy, age_ms, now_ms
+            extents[-1], policy, segment_age_max_ms, now_ms
         ):
             self.roll()
         return extents
@@ -650,10 +670,10 @@ class SegmentLog:
         return segment if self._is_repairable(segment) else None
 
     async def finish_repair(self, segment: Segment, size: int) -> bool:
-        """Replace the segment's file with its staged copy of `size` bytes. Raises OSError.
+        """Replace a damaged segment's file with the copy of `size` bytes that was fetched from a peer.
 
-        Return False if the segment has left the log meanwhile. The caller must have exclusive use
-        of the files.
+        Return False if the segment has left the log meanwhile. The caller must have exclusive use of the
+        files. Raises OSError.
         """
         if not self._is_repairable(segment):
             await segment.remove_repair_copy()

@@ -71,8 +71,8 @@ class SegmentLogFactory:
         log_state: bytes | None = None,
     ) -> SegmentLog:
         """Create an empty log. See `SegmentLog.create`."""
-        files = self._directory(creation, directory)
-        return await SegmentLog.create(files, start=start, log_state=log_state)
+        segment_directory = self._directory(creation, directory)
+        return await SegmentLog.create(segment_directory, start=start, log_state=log_state)
 
     async def open(
         self,
@@ -95,35 +95,35 @@ class SegmentLogFactory:
         self,
         creation: GroupCreation,
         directory: str,
-        durable: SegmentCheckpoint,
+        durable_checkpoint: SegmentCheckpoint,
         end: Position,
-        starts: Sequence[LogPosition],
+        log_start_positions: Sequence[LogPosition],
     ) -> SegmentCheckpoint:
         """Find the segment and the byte position of `end`, and return them as a `SegmentCheckpoint`.
 
-        `end` must be an entry boundary at or below the checkpoint `durable`. If it is lower, and is not
-        one of the log's `starts`, its segment file is scanned. Raises LogCorrupt or OSError.
+        `end` must be an entry boundary at or below the checkpoint `durable_checkpoint`. If it is lower, and is not
+        one of the log's `log_start_positions`, its segment file is scanned. Raises LogCorrupt or OSError.
         """
-        for start in starts:
+        for start in log_start_positions:
             # The log is empty, and its last segment may have been deleted with the older ones.
             if end == start.end:
                 return SegmentCheckpoint(start, end, 0)
-        if end >= durable.end.end:
-            return durable
+        if end >= durable_checkpoint.end.end:
+            return durable_checkpoint
         names = await self.disk.list_directory(directory)
         bases_and_suffixes = [
             base_and_suffix
             for base_and_suffix in map(parse_file_name, names)
             if base_and_suffix is not None
         ]
-        bases = [
+        segment_bases = [
             base for base, suffix in bases_and_suffixes if suffix == SEGMENT_SUFFIX and base < end
         ]
-        if not bases:
+        if not segment_bases:
             raise LogCorrupt(
                 creation.group_id, directory, f"no segment holds log position {end - 1}"
             )
-        base = max(bases)
+        base = max(segment_bases)
         terms = [0]
         file = await self.disk.open(
             f"{directory}/{file_name(base, SEGMENT_SUFFIX)}", writable=False

@@ -1,7 +1,8 @@
-"""Plans a read of a run of frames from a segment file, and checks the result.
+"""Plans a read of consecutive frames from a segment file, and checks the result.
 
-A read covers whole index ranges, so that each range is checked with one CRC32C however many frames
-it holds. Frames are walked individually only to find where the result begins and ends.
+A read covers whole index ranges, which are the bytes between two entries of the segment's sparse
+index. Each range is checked with one CRC32C however many frames it holds. Frames are walked
+individually only to find where the result begins and ends.
 
 A range that is not closed yet, or that may hold truncated frames, is checked frame by frame. Each
 frame's CRC32C is checked, and so are its identity, offset and term, because a misdirected frame has
@@ -47,35 +48,40 @@ class ReadPlan:
     position: int
     length: int
     ranges: tuple[tuple[int, int], ...]
-    """The end and CRC32C of each range. If this is empty, frames are checked one by one."""
+    """The byte ranges of the read that the index has checksums for, as (end byte, CRC32C) pairs.
+
+    If this is empty, frames are checked one by one.
+    """
     first_offset: int
     """Base offset of the first frame."""
     end_offset: int
-    """Offset at which the last range ends, or -1 when it is not known."""
+    """The offset after the last frame that the read covers, or -1 if it is not known."""
 
 
 def plan_read(
-    index: SegmentIndex, start: int, end: int, max_bytes: int, readable_to: int
+    index: SegmentIndex, start: int, end: int, max_bytes: int, readable_end_byte: int
 ) -> ReadPlan:
     """Use the index to find the bytes to read for the frames from the one that holds `start` up to `end`.
 
-    `readable_to` is the byte position up to which frames are in the file.
+    `readable_end_byte` is the byte position up to which frames are in the file.
     """
     positions = index.positions
     first_index = index.find_range(start)
     start_byte_position = positions[first_index]
-    last_index = bisect_right(positions, min(start_byte_position + max_bytes, readable_to)) - 1
+    last_index = (
+        bisect_right(positions, min(start_byte_position + max_bytes, readable_end_byte)) - 1
+    )
     last_index = min(last_index, bisect_left(index.offsets, end))
     if (
         last_index <= first_index
         and first_index + 1 < len(positions)
-        and positions[first_index + 1] <= readable_to
+        and positions[first_index + 1] <= readable_end_byte
     ):
         last_index = first_index + 1
     if last_index <= first_index:
         return ReadPlan(
             start_byte_position,
-            readable_to - start_byte_position,
+            readable_end_byte - start_byte_position,
             (),
             index.offsets[first_index],
             -1,

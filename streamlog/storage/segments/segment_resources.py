@@ -33,9 +33,12 @@ class SegmentSettings:
     segment_age_ms: int = SEGMENT_AGE_MS_DEFAULT
     """Roll when the segment was created this long ago, by the wall clock."""
     index_interval_bytes: int = INDEX_INTERVAL_BYTES_DEFAULT
-    """Longest range of an index that holds more than one frame."""
+    """The maximum number of bytes between two entries of a segment's index, unless one frame is larger."""
     tail_bytes: int | None = None
-    """The most written bytes that stay in memory. With None, only the node's budget applies."""
+    """The maximum number of a log's newest bytes that stay cached in memory after they are written.
+
+    With None, only the node's budget applies.
+    """
 
 
 SettingsSource = Callable[[], SegmentSettings]
@@ -59,14 +62,14 @@ class IndexCache:
 
     def touch(self, segment: IndexedSegment) -> None:
         """Note that a segment's index was loaded or used, and evict others if the cache is full."""
-        key = id(segment)
+        segment_id = id(segment)
         if segment.index is None or not segment.index_saved:
             return
-        if key in self._segments_with_sizes:
-            self._segments_with_sizes.move_to_end(key)
+        if segment_id in self._segments_with_sizes:
+            self._segments_with_sizes.move_to_end(segment_id)
             return
         size_bytes = segment.index.size_bytes
-        self._segments_with_sizes[key] = (segment, size_bytes)
+        self._segments_with_sizes[segment_id] = (segment, size_bytes)
         self.used_bytes += size_bytes
         while self.used_bytes > self.limit_bytes and len(self._segments_with_sizes) > 1:
             _, (oldest_segment, freed_bytes) = self._segments_with_sizes.popitem(last=False)
@@ -75,8 +78,8 @@ class IndexCache:
 
     def forget(self, segment: IndexedSegment) -> None:
         """Stop tracking a segment's index, because the segment was removed or its index has changed."""
-        _, size = self._segments_with_sizes.pop(id(segment), (segment, 0))
-        self.used_bytes -= size
+        _, size_bytes = self._segments_with_sizes.pop(id(segment), (segment, 0))
+        self.used_bytes -= size_bytes
 
 
 @dataclass(frozen=True, slots=True)

@@ -49,7 +49,7 @@ class ScannedSegment:
     end: int
     """Exclusive end offset of the last frame that was scanned."""
     position: int
-    """The byte position at which that frame ends."""
+    """The byte position in the segment file at which the last scanned frame ends."""
 
 
 async def scan_segment(
@@ -71,8 +71,8 @@ async def scan_segment(
     chunk = await file.read(0, SCAN_CHUNK_BYTES)
     info = decode_segment_info(path, chunk)
     check_identity(path, info, identity, base)
-    info_crc = google_crc32c.value(chunk[:SEGMENT_INFO_BYTES])
-    index = SegmentIndex(base, SEGMENT_INFO_BYTES, info_crc, interval)
+    segment_header_crc = google_crc32c.value(chunk[:SEGMENT_INFO_BYTES])
+    index = SegmentIndex(base, SEGMENT_INFO_BYTES, segment_header_crc, interval)
     end = base
     chunk_start = 0
     position_in_chunk = SEGMENT_INFO_BYTES

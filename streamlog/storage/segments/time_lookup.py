@@ -93,13 +93,19 @@ async def find_record(
 async def find_in_frames(
     log: SegmentLog, frames: bytes, offset: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
-    """Search like `find_record`, from `offset` on, but in the given frames instead of the log's files.
+    """Return the offset and timestamp of the first record in `frames` from `offset` on, or None.
 
-    The frames come from the object store.
+    With `timestamp_ms`, only records at or after that time count. This is `find_record` for frames that
+    come from the object store instead of from the log's files.
     """
     for byte_position, header in iterate_frames(frames):
-        is_early = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
-        if header.control or not header.record_count or is_early or header.end_offset <= offset:
+        is_batch_too_old = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
+        if (
+            header.control
+            or not header.record_count
+            or is_batch_too_old
+            or header.end_offset <= offset
+        ):
             continue
         first_offset = Offset(max(offset, header.base_offset))
         payload = header.payload(frames, byte_position)

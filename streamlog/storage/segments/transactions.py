@@ -32,7 +32,7 @@ class OpenTransaction(NamedTuple):
     """The transaction's sequence number within its transactional id."""
     transactional_id: str
     position: Position
-    """The position of the begin entry."""
+    """The log position of the control entry that began the transaction."""
     began_at_ms: int
 
 
@@ -53,7 +53,7 @@ class LogTransactions:
     """The aborted transactions of each producer, oldest first."""
     aborted_count: int = 0
     aborted_end: Position = Position(0)
-    """No batch at or above this position is aborted."""
+    """The position of the newest abort marker, so no batch at or above it is aborted."""
 
     @property
     def oldest(self) -> OpenTransaction | None:
@@ -109,20 +109,23 @@ class LogTransactions:
 
     def hide_aborted_records(self, frames: bytes) -> bytes:
         """Return frames of the Raft log, with each aborted batch replaced by a batch without records."""
-        pieces: list[bytes] = []
+        output_chunks: list[bytes] = []
         copied_bytes = 0
         for byte_position, header in iterate_frames(frames):
             if (position := header.raft_positions()[0]) >= self.aborted_end:
                 break
             if header.format_and_flags & format_.TRANSACTIONAL:
-                ranges = self.aborted.get(header.producer_id, ())
+                aborted_ranges = self.aborted.get(header.producer_id, ())
                 range_index = bisect_right(
-                    ranges, position, key=lambda aborted_range: aborted_range.end
+                    aborted_ranges, position, key=lambda aborted_range: aborted_range.end
                 )
-                if range_index < len(ranges) and ranges[range_index].begin < position:
-                    pieces += frames[copied_bytes:byte_position], _empty_batch_like(header)
+                if (
+                    range_index < len(aborted_ranges)
+                    and aborted_ranges[range_index].begin < position
+                ):
+                    output_chunks += frames[copied_bytes:byte_position], _empty_batch_like(header)
                     copied_bytes = byte_position + header.frame_bytes
-        return b"".join((*pieces, frames[copied_bytes:])) if pieces else frames
+        return b"".join((*output_chunks, frames[copied_bytes:])) if output_chunks else frames
 
     def save(self, message: batch_pb2.TransactionTable) -> None:
         """Write the transactions into the protobuf message."""
@@ -138,8 +141,12 @@ class LogTransactions:
                 begin=begin, position=transaction.position, began_at_ms=transaction.began_at_ms
             )
         for producer_id in sorted(self.aborted):
-            for end, position in self.aborted[producer_id]:
-                message.aborted.add(producer_id=producer_id, first_offset=position, last_offset=end)
+            for marker_position, begin_position in self.aborted[producer_id]:
+                message.aborted.add(
+                    producer_id=producer_id,
+                    first_offset=begin_position,
+                    last_offset=marker_position,
+                )
 
     @classmethod
     def restore(cls, message: batch_pb2.TransactionTable) -> LogTransactions:
@@ -181,7 +188,7 @@ def _build_transactions(
 
 
 def _open_transaction_of(
-    begin: batch_pb2.TransactionBegin, position: Position, at_ms: int
+    begin: batch_pb2.TransactionBegin, position: Position, began_at_ms: int
 ) -> OpenTransaction:
     return OpenTransaction(
         begin.producer_id,
@@ -189,7 +196,7 @@ def _open_transaction_of(
         begin.serial,
         begin.transactional_id,
         position,
-        at_ms,
+        began_at_ms,
     )
 
 

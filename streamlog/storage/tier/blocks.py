@@ -21,25 +21,26 @@ BLOCK_BYTES: Final = 1 << 20
 
 def frames_from(frames: bytes, offset: int, max_bytes: int) -> bytes:
     """Return the frame that holds the offset, and as many of the following ones as fit."""
-    begin = 0
+    start_byte = 0
     while (
-        begin < len(frames)
-        and (size_and_offsets := read_size_and_offsets(frames, begin))[2] <= offset
+        start_byte < len(frames)
+        and (size_and_offsets := read_size_and_offsets(frames, start_byte))[2] <= offset
     ):
-        begin += size_and_offsets[0]
-    if len(frames) - begin <= max_bytes:
-        return frames[begin:]
-    end = begin + read_size_and_offsets(frames, begin)[0]
+        start_byte += size_and_offsets[0]
+    if len(frames) - start_byte <= max_bytes:
+        return frames[start_byte:]
+    end_byte = start_byte + read_size_and_offsets(frames, start_byte)[0]
     while (
-        end < len(frames)
-        and (next_frame_end := end + read_size_and_offsets(frames, end)[0]) <= begin + max_bytes
+        end_byte < len(frames)
+        and (next_frame_end := end_byte + read_size_and_offsets(frames, end_byte)[0])
+        <= start_byte + max_bytes
     ):
-        end = next_frame_end
-    return frames[begin:end]
+        end_byte = next_frame_end
+    return frames[start_byte:end_byte]
 
 
 def end_of(frames: bytes) -> Offset:
-    """Return the offset after the last frame."""
+    """Return the offset after the last record that these concatenated frames cover."""
     byte_position = end_offset = 0
     while byte_position < len(frames):
         frame_bytes, _, end_offset = read_size_and_offsets(frames, byte_position)

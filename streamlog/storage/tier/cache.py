@@ -22,12 +22,18 @@ from streamlog.storage.tier.folder import TierStore
 
 LOADS_MAX: Final = 24
 READ_AHEAD_LOADS_MAX: Final = 16
-"""Read-ahead stops at this many concurrent loads, which leaves room for loads that readers wait for."""
+"""The number of concurrent reads from the object store at which prefetching stops.
+
+That leaves room for the reads that consumers are waiting for.
+"""
 FAILURE_CACHED_S: Final = 1.0
-"""For this long, readers get the error of a failed load instead of starting another."""
+"""How long a failed read from the object store is remembered, and not attempted again.
+
+Meanwhile, readers get the same error.
+"""
 IDLE_CHECK_INTERVAL_S: Final = 10.0
 """The cache is emptied when nobody has used it for a whole interval of this length."""
-PIECE_BYTES_MIN: Final = 1 << 10
+CACHE_ENTRY_BYTES_MIN: Final = 1 << 10
 
 _PieceT = TypeVar("_PieceT")
 
@@ -67,15 +73,22 @@ class RemoteCache:
     def __init__(self, store: TierStore, limit_bytes: int) -> None:
         self.store = store
         self._catalogs_and_indexes = _LruCache(limit_bytes // 3)
-        """Catalogs and indexes are kept apart, so that a stream of blocks cannot push them out."""
+        """The cache of the object store's catalogs and indexes.
+
+        It is separate from the cache of blocks, so that reading many records cannot evict its entries.
+        """
         self._blocks = _LruCache(limit_bytes - limit_bytes // 3)
         self._running_loads: dict[Hashable, int] = {}
-        """The pieces that are being loaded, each with the number of blocks that it counts as."""
+        """The cache keys that are being read from the object store, each with its size as a number of blocks.
+        """
         self._failures: dict[Hashable, StoreFailed] = {}
         self._waiters: dict[Hashable, dict[Callable[[], None], None]] = {}
         self._waiters_for_load_slot: dict[Callable[[], None], None] = {}
         self._recently_read_partitions: dict[Hashable, None] = {}
-        """The partitions that were read since the last check for idleness."""
+        """The partitions that were read from the object store since the cache last checked whether it is idle.
+
+        They share the memory for read-ahead equally.
+        """
         self._was_recently_used = False
         self._idle_timer: asyncio.TimerHandle | None = None
         # Only a defect can escape a load, and the owner then ends the node.
@@ -89,15 +102,16 @@ class RemoteCache:
     def get(
         self, key: Hashable, load: Callable[[], Awaitable[tuple[_PieceT, int]]], blocks: int = 1
     ) -> _PieceT:
-        """Return a cached value, or begin to load it and raise NotLoaded. Raises StoreFailed.
+        """Return a cached value, or begin to load it and raise TierCacheMiss. Raises StoreFailed.
 
-        `load` returns the value and its size in memory.
+        `load` returns the value and its size in memory. `blocks` is how many blocks the load counts as
+        against LOADS_MAX. No load begins while that limit is reached.
         """
         self._was_recently_used = True
-        for lru in (self._catalogs_and_indexes, self._blocks):
-            if key in lru.pieces:
-                lru.pieces.move_to_end(key)
-                return cast("_PieceT", lru.pieces[key][0])
+        for lru_cache in (self._catalogs_and_indexes, self._blocks):
+            if key in lru_cache.pieces:
+                lru_cache.pieces.move_to_end(key)
+                return cast("_PieceT", lru_cache.pieces[key][0])
         if (failure := self._failures.get(key)) is not None:
             raise type(failure)(*failure.args)
         if key not in self._running_loads and sum(self._running_loads.values()) < LOADS_MAX:
@@ -118,9 +132,9 @@ class RemoteCache:
         )
         waiters[wake] = None
 
-    def read_ahead_bytes(self, reader: Hashable) -> int:
+    def read_ahead_bytes(self, partition_key: Hashable) -> int:
         """Return how many bytes one partition may read ahead, as its share of the block cache."""
-        self._recently_read_partitions[reader] = None
+        self._recently_read_partitions[partition_key] = None
         return self._blocks.limit_bytes // (3 * len(self._recently_read_partitions))
 
     def lacks_block(self, key: Hashable) -> bool:
@@ -161,8 +175,8 @@ class RemoteCache:
         self._on_loads_ended([key])
 
     def _add_to_cache(self, key: Hashable, value: object, size_bytes: int) -> None:
-        lru = self._blocks if isinstance(value, bytes) else self._catalogs_and_indexes
-        lru.put(key, value, max(size_bytes, PIECE_BYTES_MIN))
+        lru_cache = self._blocks if isinstance(value, bytes) else self._catalogs_and_indexes
+        lru_cache.put(key, value, max(size_bytes, CACHE_ENTRY_BYTES_MIN))
         self._was_recently_used = True
         self._idle_timer = self._idle_timer or asyncio.get_running_loop().call_later(
             IDLE_CHECK_INTERVAL_S, self._clear_if_idle

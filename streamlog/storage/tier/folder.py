@@ -23,7 +23,10 @@ from streamlog.storage.tier.formats import TierCatalog, catalog_name
 REQUEST_TIMEOUT_S: Final = 60.0
 SLOW_REQUEST_S: Final = 10.0
 SLOW_REPORTED_FOR_S: Final = 60.0
-"""A request that took at least SLOW_REQUEST_S is reported for this long afterwards."""
+"""How long a slow request to the object store is still reported after it has ended.
+
+A request is slow if it took at least SLOW_REQUEST_S.
+"""
 NO_STORE_MESSAGE: Final = "the node has no object store; set remote.storage.location and restart it"
 
 _ResultT = TypeVar("_ResultT")
@@ -160,7 +163,10 @@ class TierFolder:
                 raise ObjectDamaged(f"{self.location}/{name} is damaged: {error.detail}") from None
 
     async def read_catalog(self, stamp: TierStamp) -> TierCatalog:
-        """Read the list of the partition's objects (its catalog) that was written with this stamp."""
+        """Read the catalog, the list of the partition's objects, from the object store.
+
+        `stamp` identifies the leader's attempt that wrote this version of the catalog.
+        """
         return await self.get(catalog_name(stamp), partial(TierCatalog.decode, stamp))
 
     async def delete(self, name: str) -> None:

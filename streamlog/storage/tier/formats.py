@@ -28,9 +28,9 @@ OBJECT_MAGIC: Final = b"SLTIEROB"
 CATALOG_MAGIC: Final = b"SLTIERCA"
 
 _STAMP: Final = struct.Struct("<QQQ")
-_ENTRY: Final = struct.Struct("<QQQQqqQqII")
-ENTRY_BYTES: Final = _ENTRY.size
-_BLOCK: Final = struct.Struct("<QqIII")
+_CATALOG_ENTRY_LAYOUT: Final = struct.Struct("<QQQQqqQqII")
+ENTRY_BYTES: Final = _CATALOG_ENTRY_LAYOUT.size
+_BLOCK_INDEX_ENTRY_LAYOUT: Final = struct.Struct("<QqIII")
 _NAME: Final = re.compile(r"(?:catalog|\d{20}-(\d{20}))-(\d+)-(\d+)-([0-9a-f]{16})(\.\w+)?")
 
 
@@ -57,7 +57,10 @@ class TierCatalogEntry(NamedTuple):
         return _name_with_stamp(f"{self.base:020d}-{self.end:020d}", stamp)
 
     def with_stamp(self, stamp: TierStamp) -> TierCatalogEntry:
-        """Return a copy for a rewritten object, with a new stamp and therefore a new object name."""
+        """Return a copy of this catalog entry for a rewritten object, which gets a new name from `stamp`.
+
+        `stamp` identifies the leader's attempt that writes the new object.
+        """
         return self._replace(term=stamp.term, serial=stamp.serial, attempt=stamp.attempt)
 
 
@@ -90,31 +93,44 @@ class TierCatalog:
         self.rows = rows
 
     def __len__(self) -> int:
-        return len(self.rows) // _ENTRY.size
+        return len(self.rows) // _CATALOG_ENTRY_LAYOUT.size
 
-    def __getitem__(self, number: int) -> TierCatalogEntry:
-        return TierCatalogEntry(*_ENTRY.unpack_from(self.rows, number * _ENTRY.size))
+    def __getitem__(self, entry_index: int) -> TierCatalogEntry:
+        return TierCatalogEntry(
+            *_CATALOG_ENTRY_LAYOUT.unpack_from(self.rows, entry_index * _CATALOG_ENTRY_LAYOUT.size)
+        )
 
     def __iter__(self) -> Iterator[TierCatalogEntry]:
-        return map(TierCatalogEntry._make, _ENTRY.iter_unpack(self.rows))
+        return map(TierCatalogEntry._make, _CATALOG_ENTRY_LAYOUT.iter_unpack(self.rows))
 
     def index_of_offset(self, offset: int) -> int:
         """Return the index of the first object that ends above the offset, or else `len(self)`."""
-        return bisect_right(range(len(self)), offset, key=lambda number: self[number].end)
+        return bisect_right(range(len(self)), offset, key=lambda entry_index: self[entry_index].end)
 
     def entries_between(self, first_index: int, end_index: int) -> TierCatalog:
-        """Return a catalog of the entries with the indexes [first, end)."""
-        return TierCatalog(self.rows[first_index * _ENTRY.size : end_index * _ENTRY.size])
+        """Return a catalog of the entries from `first_index` up to, but not including, `end_index`."""
+        return TierCatalog(
+            self.rows[
+                first_index * _CATALOG_ENTRY_LAYOUT.size : end_index * _CATALOG_ENTRY_LAYOUT.size
+            ]
+        )
 
     def with_replaced_entries(
         self, first_index: int, end_index: int, entries: Iterable[TierCatalogEntry]
     ) -> TierCatalog:
-        """Return a catalog in which `entries` replace the entries with the indexes [first, end)."""
+        """Return a copy of the catalog in which `entries` replace a range of the present entries.
+
+        The range begins at `first_index`, and ends before `end_index`.
+        """
         rows = self.rows
-        new_rows = (_ENTRY.pack(*entry) for entry in entries)
+        new_rows = (_CATALOG_ENTRY_LAYOUT.pack(*entry) for entry in entries)
         return TierCatalog(
             b"".join(
-                (rows[: first_index * _ENTRY.size], *new_rows, rows[end_index * _ENTRY.size :])
+                (
+                    rows[: first_index * _CATALOG_ENTRY_LAYOUT.size],
+                    *new_rows,
+                    rows[end_index * _CATALOG_ENTRY_LAYOUT.size :],
+                )
             )
         )
 
@@ -124,7 +140,10 @@ class TierCatalog:
 
     @classmethod
     def decode(cls, stamp: TierStamp, data: bytes) -> TierCatalog:
-        """Parse the result of `encode`."""
+        """Parse a tier's catalog from its stored bytes, and check that it was written with `stamp`.
+
+        Raises DamagedFile.
+        """
         content = unseal(data, catalog_name(stamp), CATALOG_MAGIC, VERSION).content
         if not content.startswith(_STAMP.pack(*stamp)):
             raise DamagedFile(catalog_name(stamp), "it has the content of another catalog")
@@ -136,12 +155,12 @@ def catalog_name(stamp: TierStamp) -> str:
     return _name_with_stamp("catalog", stamp)
 
 
-def _name_with_stamp(text: str, stamp: TierStamp) -> str:
-    return f"{text}-{stamp.term}-{stamp.serial}-{stamp.attempt:016x}"
+def _name_with_stamp(name_prefix: str, stamp: TierStamp) -> str:
+    return f"{name_prefix}-{stamp.term}-{stamp.serial}-{stamp.attempt:016x}"
 
 
 class ParsedObjectName(NamedTuple):
-    """The stamp and the end offset that were parsed from the name of an object in the object store."""
+    """The parts of an object's name in the object store: the attempt that wrote it, and its end offset."""
 
     stamp: TierStamp
     end: int | None
@@ -149,7 +168,10 @@ class ParsedObjectName(NamedTuple):
 
 
 def parse_object_name(name: str) -> ParsedObjectName | None:
-    """Return the stamp and the end offset in an object's name, or None if the name has another format."""
+    """Parse the name of an object in a partition's tier, or return None if it has another format.
+
+    The result has the leader's attempt that wrote the object, and the object's end offset.
+    """
     if (match := _NAME.fullmatch(name)) is None:
         return None
     stamp = TierStamp(int(match[2]), int(match[3]), int(match[4], 16))
@@ -163,11 +185,13 @@ def encode_object(
 
     Return the catalog entry, with its end offset and sizes filled in, and the object's bytes.
     """
-    byte_position = index_bytes = HEAD_BYTES + _ENTRY.size + len(blocks) * _BLOCK.size
+    byte_position = index_bytes = (
+        HEAD_BYTES + _CATALOG_ENTRY_LAYOUT.size + len(blocks) * _BLOCK_INDEX_ENTRY_LAYOUT.size
+    )
     index = []
     end_offset = entry.base
     for frames in blocks:
-        latest_ms = NO_TIMESTAMP
+        max_timestamp_ms = NO_TIMESTAMP
         for _, header in iterate_frames(frames):
             invariant(
                 header.base_offset == end_offset,
@@ -176,21 +200,30 @@ def encode_object(
             )
             end_offset = Offset(header.end_offset)
             if header.record_count and not header.control:
-                latest_ms = max(latest_ms, header.max_timestamp_ms)
+                max_timestamp_ms = max(max_timestamp_ms, header.max_timestamp_ms)
         index.append(
             TierBlock(
-                end_offset, latest_ms, byte_position, len(frames), google_crc32c.value(frames)
+                end_offset,
+                max_timestamp_ms,
+                byte_position,
+                len(frames),
+                google_crc32c.value(frames),
             )
         )
         byte_position += len(frames)
-    latest_ms = max(block.max_timestamp_ms for block in index)
+    max_timestamp_ms = max(block.max_timestamp_ms for block in index)
     entry = entry._replace(
         end=end_offset,
-        max_timestamp_ms=latest_ms,
+        max_timestamp_ms=max_timestamp_ms,
         size_bytes=byte_position,
         index_bytes=index_bytes,
     )
-    content = b"".join((_ENTRY.pack(*entry), *(_BLOCK.pack(*block) for block in index)))
+    content = b"".join(
+        (
+            _CATALOG_ENTRY_LAYOUT.pack(*entry),
+            *(_BLOCK_INDEX_ENTRY_LAYOUT.pack(*block) for block in index),
+        )
+    )
     return entry, b"".join((seal(OBJECT_MAGIC, VERSION, content), *blocks))
 
 
@@ -200,10 +233,15 @@ def decode_index(name: str, data: bytes) -> tuple[TierCatalogEntry, list[TierBlo
     content = unseal(data[: HEAD_BYTES + length], name, OBJECT_MAGIC, VERSION).content
     if (entry := TierCatalog(content)[0]).name != name:
         raise DamagedFile(name, "it has the content of another object")
-    return entry, list(map(TierBlock._make, _BLOCK.iter_unpack(content[_ENTRY.size :])))
+    return entry, list(
+        map(
+            TierBlock._make,
+            _BLOCK_INDEX_ENTRY_LAYOUT.iter_unpack(content[_CATALOG_ENTRY_LAYOUT.size :]),
+        )
+    )
 
 
 def decode_blocks(name: str, data: bytes) -> list[bytes]:
-    """Return the frames of each block of a whole object."""
+    """Split a whole object from the object store into its blocks of frames, and verify their checksums."""
     _, index = decode_index(name, data)
     return [block.frames_in(data, 0, name) for block in index]

@@ -41,14 +41,14 @@ from streamlog.storage.tier.formats import (
 READ_AHEAD_BLOCKS: Final = 12
 """The most blocks that are loaded ahead of a reader."""
 RECENT_PARTS_MAX: Final = 3
-"""A replica keeps this many recently used indexes, and equally many parts of its catalog."""
+"""How many recently used object indexes, and how many slices of the catalog, a `TierReader` keeps."""
 CATALOG_PART_ENTRIES: Final = 32
 LOOKUP_TIMEOUT_S: Final = 5.0
 LOST_AFTER_MS: Final = 10_000
 """An object counts as lost when it has been missing or damaged for this long. Before that, the
 replica may only have to learn that the object was replaced."""
 FORGET_AFTER_MS: Final = 120_000
-"""A failure is forgotten when no reader has met it for this long."""
+"""How long a failed read from the object store is remembered after a reader last met that failure."""
 INDEX_MEMORY_FACTOR: Final = 10
 """A decoded index takes about this many times its stored size."""
 
@@ -112,7 +112,10 @@ class TierReader:
         return True
 
     def read_nowait(self, offset: Offset, max_bytes: int) -> bytes | None:
-        """Read like `read`, or return None if that would have to wait for the store."""
+        """Return cached frames from the one that holds the offset, or None if they must be downloaded first.
+
+        This is the non-blocking form of `read`.
+        """
         try:
             frames = self._get_if_cached(offset, self._frames_at)
         except TierCacheMiss:
@@ -129,7 +132,11 @@ class TierReader:
     async def find_first_record(
         self, offset: Offset, end: Offset, timestamp_ms: int | None
     ) -> tuple[Offset, int] | None:
-        """Search like `StoredRecords.find_first_record`, in the blocks that hold the offsets [offset, end)."""
+        """Return the offset and timestamp of the first record in the object store from `offset` on, or None.
+
+        Only the blocks that hold the offsets [offset, end) are searched. With `timestamp_ms`, only records
+        at or after that time count.
+        """
         min_timestamp_ms = NO_TIMESTAMP + 1 if timestamp_ms is None else timestamp_ms
         if min_timestamp_ms > self._tier.max_timestamp_ms:
             return None
@@ -184,17 +191,21 @@ class TierReader:
 
         return await self._cache.store.worker.run(search)
 
-    async def _get_when_loaded(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
+    async def _get_when_loaded(
+        self, offset: Offset, get_cached_value: Callable[[Offset], _ResultT]
+    ) -> _ResultT:
         while True:
             try:
-                return self._get_if_cached(offset, get)
+                return self._get_if_cached(offset, get_cached_value)
             except TierCacheMiss as miss:
                 self._cache.call_when_loaded(miss, (loaded_event := asyncio.Event()).set)
             await loaded_event.wait()
 
-    def _get_if_cached(self, offset: Offset, get: Callable[[Offset], _ResultT]) -> _ResultT:
+    def _get_if_cached(
+        self, offset: Offset, get_cached_value: Callable[[Offset], _ResultT]
+    ) -> _ResultT:
         try:
-            return get(offset)
+            return get_cached_value(offset)
         except StoreFailed as error:
             raise self._record_failure(offset, error) from None
 
@@ -222,48 +233,52 @@ class TierReader:
         Waiting for that many allows fewer and larger requests, which are cheaper.
         """
         cache = self._cache
-        erasures = self._erasures_to_apply()
-        room_bytes = cache.read_ahead_bytes(self._creation.group_id)
+        erasure_orders = self._erasures_to_apply()
+        read_ahead_bytes_left = cache.read_ahead_bytes(self._creation.group_id)
         block_count = 0
         # Adjacent blocks have the same object, and the same number of present blocks before them.
         uncached_blocks: list[tuple[TierCatalogEntry, int, TierBlock]] = []
         with suppress(TierCacheMiss, StoreFailed):
             for entry, block in islice(self._blocks_from(offset), 1, 1 + READ_AHEAD_BLOCKS):
-                if (room_bytes := room_bytes - block.size_bytes) < 0:
+                if (read_ahead_bytes_left := read_ahead_bytes_left - block.size_bytes) < 0:
                     break
-                if cache.lacks_block(self._block_cache_key(entry, block, erasures)):
+                if cache.lacks_block(self._block_cache_key(entry, block, erasure_orders)):
                     uncached_blocks.append((entry, block_count - len(uncached_blocks), block))
                 block_count += 1
         if 2 * len(uncached_blocks) >= block_count:
             for (entry, _), adjacent_blocks in groupby(
                 uncached_blocks, key=lambda uncached_block: uncached_block[:2]
             ):
-                run = [block for _, _, block in adjacent_blocks]
-                keys = [self._block_cache_key(entry, block, erasures) for block in run]
-                cache.prefetch_blocks(keys, partial(self._load_blocks, entry, run, erasures))
+                blocks_to_load = [block for _, _, block in adjacent_blocks]
+                keys = [
+                    self._block_cache_key(entry, block, erasure_orders) for block in blocks_to_load
+                ]
+                cache.prefetch_blocks(
+                    keys, partial(self._load_blocks, entry, blocks_to_load, erasure_orders)
+                )
 
     def _erasures_to_apply(self) -> list[CleaningOrder]:
         pending_orders = pending_tier_erasures(self._cleaning_orders)
         return [order for order in pending_orders if order.position <= self._cleaned_end()]
 
     def _block_cache_key(
-        self, entry: TierCatalogEntry, block: TierBlock, erasures: Sequence[CleaningOrder]
+        self, entry: TierCatalogEntry, block: TierBlock, erasure_orders: Sequence[CleaningOrder]
     ) -> Hashable:
         return (
             self._creation.group_id,
             entry,
             block.position,
-            erasures[-1].position if erasures else 0,
+            erasure_orders[-1].position if erasure_orders else 0,
         )
 
     async def _load_blocks(
         self,
         entry: TierCatalogEntry,
         adjacent_blocks: list[TierBlock],
-        erasures: Sequence[CleaningOrder],
+        erasure_orders: Sequence[CleaningOrder],
     ) -> list[bytes]:
         """Read adjacent blocks with one request. Raises StoreFailed."""
-        rules = erasure_rules(erasures, self._creation)
+        removal_rules = erasure_rules(erasure_orders, self._creation)
         identity = self._log.directory.identity
         start_byte = adjacent_blocks[0].position
         size_bytes = sum(block.size_bytes for block in adjacent_blocks)
@@ -271,7 +286,9 @@ class TierReader:
         def decode(data: bytes) -> list[bytes]:
             try:
                 return [
-                    filter_block(block.frames_in(data, start_byte, entry.name), rules, identity)
+                    filter_block(
+                        block.frames_in(data, start_byte, entry.name), removal_rules, identity
+                    )
                     for block in adjacent_blocks
                 ]
             except MalformedPayload as error:
@@ -279,7 +296,7 @@ class TierReader:
 
         return await self._folder.get(entry.name, decode, start_byte, size_bytes)
 
-    # These methods raise NotLoaded or StoreFailed.
+    # These methods raise TierCacheMiss or StoreFailed.
 
     @property
     def _tier(self) -> Tier:
@@ -340,8 +357,8 @@ class TierReader:
             self._remember_catalog_slice(stamp, catalog, offset)
             return catalog, len(catalog.rows)
 
-        blocks = 1 + self._tier.object_count * ENTRY_BYTES // BLOCK_BYTES
-        return self._cache.get((self._creation.group_id, stamp), load, blocks)
+        catalog_block_count = 1 + self._tier.object_count * ENTRY_BYTES // BLOCK_BYTES
+        return self._cache.get((self._creation.group_id, stamp), load, catalog_block_count)
 
     def _cached_index(self, entry: TierCatalogEntry) -> list[TierBlock]:
         async def load() -> tuple[list[TierBlock], int]:
@@ -356,10 +373,10 @@ class TierReader:
         return recent_index or self._cache.get((self._creation.group_id, entry), load)
 
     def _cached_frames(self, entry: TierCatalogEntry, block: TierBlock) -> bytes:
-        erasures = self._erasures_to_apply()
+        erasure_orders = self._erasures_to_apply()
 
         async def load() -> tuple[bytes, int]:
-            (frames,) = await self._load_blocks(entry, [block], erasures)
+            (frames,) = await self._load_blocks(entry, [block], erasure_orders)
             return frames, len(frames)
 
-        return self._cache.get(self._block_cache_key(entry, block, erasures), load)
+        return self._cache.get(self._block_cache_key(entry, block, erasure_orders), load)

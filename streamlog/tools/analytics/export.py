@@ -32,53 +32,57 @@ CHECKPOINT_EVERY_S: Final = 1.0
 
 async def export_topics(
     source: AnalyticsSource,
-    choices: Sequence[PartitionSelection],
+    partition_selections: Sequence[PartitionSelection],
     file_format: str,
-    partial: PartialExport,
+    unfinished_export: PartialExport,
     *,
     chooses_form: bool,
 ) -> int:
     """Export the chosen partitions to a file, and return the number of records.
 
-    `chooses_form` means that this function decides how values are exported. They then get one column per
-    field if they all have a registered schema, and a hint is printed if the first value is a JSON object.
-    Raises CommandFailed, ClientError and OSError.
+    `chooses_form` means that this function decides how values are exported. They then get one column
+    per field if they all have a registered schema, and a hint is printed if the first value is a JSON
+    object. Raises CommandFailed, ClientError and OSError.
     """
-    state = partial.checkpoint
-    if state is None or not state.result:
-        partial.check_destination()
+    checkpoint = unfinished_export.checkpoint
+    if checkpoint is None or not checkpoint.result:
+        unfinished_export.check_destination()
         async with source.connect() as client:
-            if state is None:
-                splits = await source.plan_splits(client, choices)
+            if checkpoint is None:
+                splits = await source.plan_splits(client, partition_selections)
                 choose_columns = (
                     _detect_value_columns if chooses_form else AnalyticsSource.resolve_value_columns
                 )
-                values = await choose_columns(source, client, splits)
-                state = ExportCheckpoint(partial.request, splits, _serialize_value_schema(values))
+                value_columns = await choose_columns(source, client, splits)
+                checkpoint = ExportCheckpoint(
+                    unfinished_export.request, splits, _serialize_value_schema(value_columns)
+                )
             else:
-                values = _value_columns_for_resume(source, state, chooses_form)
-                source.reporter.note(f"resuming after {format_count(state.records, 'record')}")
-            reader = client.read_splits(state.splits)
+                value_columns = _value_columns_for_resume(source, checkpoint, chooses_form)
+                source.reporter.note(f"resuming after {format_count(checkpoint.records, 'record')}")
+            reader = client.read_splits(checkpoint.splits)
             async with aclosing(
-                reader.iter_arrow(values, keep_invalid=source.keep_invalid)
+                reader.iter_arrow(value_columns, keep_invalid=source.keep_invalid)
             ) as batches:
-                should_suggest_json = chooses_form and not registry_metadata_of(values)
+                should_suggest_json = chooses_form and not registry_metadata_of(value_columns)
                 export_batches = (
                     _with_json_hint(batches, source.reporter) if should_suggest_json else batches
                 )
-                await _append_batches(export_batches, file_format, partial, state, source.reporter)
-        state.result = partial.data.name
+                await _append_batches(
+                    export_batches, file_format, unfinished_export, checkpoint, source.reporter
+                )
+        checkpoint.result = unfinished_export.data.name
         if file_format == "parquet":
             await _convert_to_parquet(
-                partial,
-                ArrowLayout(values, source.keep_invalid).schema,
-                state.records,
+                unfinished_export,
+                ArrowLayout(value_columns, source.keep_invalid).schema,
+                checkpoint.records,
                 source.reporter,
             )
-            state.result = partial.parquet_path.name
-        partial.save_checkpoint(state)
-    partial.move_to_destination(state.result)
-    return state.records
+            checkpoint.result = unfinished_export.parquet_path.name
+        unfinished_export.save_checkpoint(checkpoint)
+    unfinished_export.move_to_destination(checkpoint.result)
+    return checkpoint.records
 
 
 async def _detect_value_columns(
@@ -104,13 +108,13 @@ async def _detect_value_columns(
         note(f"the values stay bytes, although they may have a registered schema: {error}")
         return "bytes"
     with suppress(InvalidValue, ValueError):
-        fields = await replace(source, values="schema").resolve_value_columns(client, splits)
-        if registry_metadata_of(fields) == ONLY_SCHEMAS:
+        value_schema = await replace(source, values="schema").resolve_value_columns(client, splits)
+        if registry_metadata_of(value_schema) == ONLY_SCHEMAS:
             note(
                 "the values have a registered schema, so each of its fields gets a column;"
                 " --values bytes exports them as they are stored"
             )
-            return fields
+            return value_schema
     note(
         "the values stay bytes, because not all of them fit the columns of a registered schema;"
         " --values schema --keep-invalid gives columns to those that do"
@@ -141,13 +145,15 @@ def _serialize_value_schema(values: Values) -> str:
 
 
 def _value_columns_for_resume(
-    source: AnalyticsSource, state: ExportCheckpoint, chooses_form: bool
+    source: AnalyticsSource, checkpoint: ExportCheckpoint, should_detect_value_format: bool
 ) -> Values:
     """Return how a resumed export must decode values, so that it keeps the columns that it began with."""
-    fields = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(state.fields)))
-    if source.needs_first_pass or (chooses_form and registry_metadata_of(fields)):
-        return fields
-    if _serialize_value_schema(source.values) != state.fields:
+    value_schema = pa.ipc.read_schema(pa.py_buffer(bytes.fromhex(checkpoint.fields)))
+    if source.needs_first_pass or (
+        should_detect_value_format and registry_metadata_of(value_schema)
+    ):
+        return value_schema
+    if _serialize_value_schema(source.values) != checkpoint.fields:
         raise CommandFailed(
             "--values has other fields than when the export began; --start-over discards it"
         )
@@ -157,19 +163,19 @@ def _value_columns_for_resume(
 async def _append_batches(
     batches: AsyncIterator[pa.RecordBatch],
     file_format: str,
-    partial: PartialExport,
-    state: ExportCheckpoint,
+    unfinished_export: PartialExport,
+    checkpoint: ExportCheckpoint,
     reporter: Reporter,
 ) -> None:
     """Append the batches to the export's data file, and regularly save the progress as a checkpoint."""
-    remaining_splits = {(split.topic, split.partition): split for split in state.splits}
+    remaining_splits = {(split.topic, split.partition): split for split in checkpoint.splits}
 
     def write(batch: pa.RecordBatch) -> None:
-        state.size_bytes += data_file.write(
-            encode(batch, file_format, is_first=not state.size_bytes)
+        checkpoint.size_bytes += data_file.write(
+            encode(batch, file_format, is_first=not checkpoint.size_bytes)
         )
         data_file.flush()
-        state.records += len(batch)
+        checkpoint.records += len(batch)
         partitions = pa.table(batch).group_by(["topic", "partition"], use_threads=False)
         for max_offset_row in partitions.aggregate([("offset", "max")]).to_pylist():
             topic_partition = max_offset_row["topic"], max_offset_row["partition"]
@@ -178,8 +184,8 @@ async def _append_batches(
             )
 
     def save() -> None:
-        state.splits = list(remaining_splits.values())
-        partial.save_checkpoint(state)
+        checkpoint.splits = list(remaining_splits.values())
+        unfinished_export.save_checkpoint(checkpoint)
 
     def offsets_left() -> int:
         return sum(split.end - split.start for split in remaining_splits.values())
@@ -188,7 +194,7 @@ async def _append_batches(
         0.0,
         offsets_left(),
     )  # A compacted topic has far fewer records than offsets.
-    with partial.open_data() as data_file:
+    with unfinished_export.open_data() as data_file:
         async with reporter.meter() as progress:
             async for batch in batches:
                 await run_in_thread(functools.partial(write, batch))
@@ -205,16 +211,16 @@ async def _append_batches(
 
 
 async def _convert_to_parquet(
-    partial: PartialExport, schema: pa.Schema, record_count: int, reporter: Reporter
+    unfinished_export: PartialExport, schema: pa.Schema, record_count: int, reporter: Reporter
 ) -> None:
     """Convert the exported Arrow streams into the Parquet file."""
-    row_groups = read_row_groups(partial.data)
+    row_groups = read_row_groups(unfinished_export.data)
     written_count = 0
     try:
         with (
             reporter.status() as status,
             # Given a name, pyarrow would take "12:00.parquet" for a URI.
-            partial.parquet_path.open("wb") as file,
+            unfinished_export.parquet_path.open("wb") as file,
             pyarrow.parquet.ParquetWriter(file, schema, compression="zstd") as writer,
         ):
             while (row_group := await run_in_thread(lambda: next(row_groups, None))) is not None:
@@ -222,5 +228,5 @@ async def _convert_to_parquet(
                 written_count += len(row_group)
                 status.show(f"writing Parquet: {written_count:,} of {record_count:,} records")
     except BaseException:
-        partial.parquet_path.unlink(missing_ok=True)  # It may be what filled the disk.
+        unfinished_export.parquet_path.unlink(missing_ok=True)  # It may be what filled the disk.
         raise

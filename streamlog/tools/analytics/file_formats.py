@@ -23,9 +23,9 @@ from streamlog.client.arrow.batches import RECORD_SCHEMA
 from streamlog.client.arrow.values import column_names
 from streamlog.client.arrow.widening import replace_leaf_types
 from streamlog.model.csv_escaping import (
+    CSV_ESCAPE_PREFIX,
     FORMULA_PATTERN,
     NUMBER_PATTERN,
-    TEXT_PREFIX,
     escape_csv_cell,
 )
 from streamlog.model.text import bytes_as_json_field
@@ -58,16 +58,16 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
     return bytes(sink.getvalue())
 
 
-def read_row_groups(streams: Path) -> Iterator[pa.Table]:
+def read_row_groups(streams_path: Path) -> Iterator[pa.Table]:
     """Read the Arrow streams that `encode` wrote, and yield them as tables of about ROW_GROUP_BYTES."""
-    with pa.OSFile(str(streams)) as file:
+    with pa.OSFile(str(streams_path)) as file:
         while file.tell() < file.size():
-            parts = []
+            tables = []
             size_bytes = 0
             while file.tell() < file.size() and size_bytes < ROW_GROUP_BYTES:
-                parts.append(pa.ipc.open_stream(file).read_all())
-                size_bytes += parts[-1].nbytes
-            yield pa.concat_tables(parts)
+                tables.append(pa.ipc.open_stream(file).read_all())
+                size_bytes += tables[-1].nbytes
+            yield pa.concat_tables(tables)
 
 
 def _text_columns(batch: pa.RecordBatch) -> Iterator[tuple[str, pa.Array]]:
@@ -101,7 +101,7 @@ def _batch_as_json_lines(batch: pa.RecordBatch) -> Iterator[str]:
             column = column.cast(pa.int64())
         columns[name] = _to_json_values(name, column)
     for row in zip(*columns.values(), strict=True):
-        yield _json(dict(zip(columns, row, strict=True))) + "\n"
+        yield _encode_json_text(dict(zip(columns, row, strict=True))) + "\n"
 
 
 def _flatten_for_csv(name: str, column: pa.Array) -> pa.Array:
@@ -109,7 +109,7 @@ def _flatten_for_csv(name: str, column: pa.Array) -> pa.Array:
     if pa.types.is_nested(column.type):
         return pa.array(
             [
-                value if value is None else _json(value) if value else "[]"
+                value if value is None else _encode_json_text(value) if value else "[]"
                 for value in _to_json_values(name, column)
             ],
             pa.string(),
@@ -129,7 +129,9 @@ def _escape_csv_formulas(column: pa.ChunkedArray) -> pa.ChunkedArray:
     if not pc.any(is_formula).as_py():
         return column
     is_formula = pc.and_not(is_formula, pc.match_substring_regex(column, NUMBER_PATTERN))
-    return pc.if_else(is_formula, pc.binary_join_element_wise(TEXT_PREFIX, column, ""), column)
+    return pc.if_else(
+        is_formula, pc.binary_join_element_wise(CSV_ESCAPE_PREFIX, column, ""), column
+    )
 
 
 def _to_json_values(name: str, column: pa.Array) -> list[object]:
@@ -148,9 +150,9 @@ def _to_json_values(name: str, column: pa.Array) -> list[object]:
     return list(map(_json_value, values))
 
 
-def _without_nanoseconds(kind: pa.DataType) -> pa.DataType:
+def _without_nanoseconds(data_type: pa.DataType) -> pa.DataType:
     """Replace timestamps in nanoseconds by integers, because Python's times cannot hold them."""
-    return pa.int64() if pa.types.is_timestamp(kind) and kind.unit == "ns" else kind
+    return pa.int64() if pa.types.is_timestamp(data_type) and data_type.unit == "ns" else data_type
 
 
 def _json_value(value: object) -> object:
@@ -167,9 +169,9 @@ def _json_value(value: object) -> object:
         case Decimal():
             return format(value, "f")
         case float() if not math.isfinite(value):
-            return _json(value)
+            return _encode_json_text(value)
         case _:
             return value
 
 
-_json: Final = json.JSONEncoder(ensure_ascii=False).encode
+_encode_json_text: Final = json.JSONEncoder(ensure_ascii=False).encode

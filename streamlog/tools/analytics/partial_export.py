@@ -42,7 +42,10 @@ class ExportCheckpoint:
     records: int = 0
     size_bytes: int = 0
     result: str = ""
-    """The name of the complete file, which only has to be moved. It is empty until then."""
+    """The name of the finished file in the export's working folder, or "" until it is complete.
+
+    Once it is set, the file only has to be moved to its destination.
+    """
     version: int = VERSION
 
 
@@ -96,8 +99,9 @@ class PartialExport:
         return self.data.open("ab")
 
     def save_checkpoint(self, checkpoint: ExportCheckpoint) -> None:
-        """Fsync the data, which the caller must have flushed, and then store the checkpoint
-        durably.
+        """Fsync the export's data file, and then store the checkpoint durably.
+
+        The caller must have flushed the data.
         """
         _fsync(self.folder / checkpoint.result if checkpoint.result else self.data)
         self._new_checkpoint_path.write_text(json.dumps(asdict(checkpoint)))
@@ -116,14 +120,14 @@ class PartialExport:
         if path.exists() and not self._overwrite:
             raise CommandFailed(f"{path} exists; --overwrite replaces it", EXIT_USAGE)
 
-    def move_to_destination(self, result: str) -> None:
+    def move_to_destination(self, result_file_name: str) -> None:
         """Move the finished file to the output path, and delete the working files. Raises CommandFailed.
 
         An interrupted run may have moved the file already.
         """
-        if (self.folder / result).exists():
+        if (self.folder / result_file_name).exists():
             self.check_destination()
-            (self.folder / result).replace(self._destination)
+            (self.folder / result_file_name).replace(self._destination)
         _fsync(self._destination.parent)
         self.discard()
 
@@ -141,36 +145,41 @@ class PartialExport:
 
 @contextmanager
 def partial_export(
-    destination: Path, request: str, note: NoteCallback, *, overwrite: bool, start_over: bool
+    destination: Path,
+    export_arguments: str,
+    note: NoteCallback,
+    *,
+    overwrite: bool,
+    start_over: bool,
 ) -> Iterator[PartialExport]:
     """Lock and yield the working folder of an export, with its checkpoint if an earlier run left one.
 
     After the block, the folder is deleted unless it has a checkpoint to resume from. Raises
     CommandFailed.
     """
-    partial = PartialExport(destination, request, overwrite)
-    if start_over or not partial.folder.exists():
-        partial.check_destination()
+    unfinished_export = PartialExport(destination, export_arguments, overwrite)
+    if start_over or not unfinished_export.folder.exists():
+        unfinished_export.check_destination()
     try:
-        with _lock_folder(partial.folder):
+        with _lock_folder(unfinished_export.folder):
             if start_over:
-                partial.discard()
-            partial.load_checkpoint()
+                unfinished_export.discard()
+            unfinished_export.load_checkpoint()
             try:
-                yield partial
+                yield unfinished_export
             finally:
-                if partial.checkpoint is None:
-                    partial.discard()
+                if unfinished_export.checkpoint is None:
+                    unfinished_export.discard()
                     with suppress(OSError):  # Somebody may have put a file into it.
-                        partial.folder.rmdir()
+                        unfinished_export.folder.rmdir()
     except OSError as error:
         raise CommandFailed(
             f"{destination} cannot be written: {error.strerror or error}"
         ) from error
     finally:
-        if partial.checkpoint is not None:
+        if unfinished_export.checkpoint is not None:
             note(
-                f"{partial.folder} keeps the unfinished export; the same command resumes it, {_START_OVER_HINT}"
+                f"{unfinished_export.folder} keeps the unfinished export; the same command resumes it, {_START_OVER_HINT}"
             )
 
 

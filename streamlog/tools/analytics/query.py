@@ -42,7 +42,10 @@ _LISTS_TABLE_COLUMNS: Final = re.compile(
 )
 """Matches the SQL statements that may also list the columns of tables."""
 ROWS_AT_ONCE: Final = 10_000
-"""The number of rows that are printed at a time. A table's columns are aligned within them."""
+"""The number of result rows that are printed at a time.
+
+In table output, column widths are aligned only within each such group of rows.
+"""
 SAMPLE_RECORDS: Final = 1_000
 """How many of each partition's last records are sampled to list a topic's columns."""
 _SILENT_STATEMENT_TYPES: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
@@ -62,15 +65,19 @@ PrintRows = Callable[[Sequence[str], Sequence[Row], bool], None]
 Batches = AsyncGenerator[pa.RecordBatch, None]
 
 
-async def run_query(source: AnalyticsSource, sql: str, output: str, print_rows: PrintRows) -> None:
+async def run_query(
+    source: AnalyticsSource, sql: str, output_format: str, print_rows: PrintRows
+) -> None:
     """Pass the result of each statement to `print_rows`. Raises CommandFailed and ClientError."""
     async with source.connect() as client:
         with (
-            tempfile.TemporaryDirectory(prefix="streamlog-query-") as spill,
-            duckdb.connect(config={**_DUCKDB_SETTINGS, "temp_directory": spill}) as database,
+            tempfile.TemporaryDirectory(prefix="streamlog-query-") as spill_directory,
+            duckdb.connect(
+                config={**_DUCKDB_SETTINGS, "temp_directory": spill_directory}
+            ) as database,
         ):
             database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
-            await _Query(source, client, database, sql).run(output, print_rows)
+            await _Query(source, client, database, sql).run(output_format, print_rows)
 
 
 class _RescannableTable:
@@ -102,7 +109,8 @@ class _Query:
         self._registered_topics: set[str] = set()
         self._has_added_all_topics = False
         self._open_scans: dict[Batches, asyncio.Future[pa.RecordBatch | None]] = {}
-        """The open scans, each with its last request for a batch."""
+        """Maps each open read of a topic for DuckDB to the future of its latest request for an Arrow batch.
+        """
         self._scan_error: Exception | None = None
         """The exception of a failed scan. DuckDB passes on only its text."""
 
@@ -249,8 +257,9 @@ class _Query:
         return ArrowLayout(values, self._source.keep_invalid).schema
 
     async def _refuse_ambiguous_name(self, topic: str) -> None:
-        """Refuse SQL that names both "orders" and "Orders", because DuckDB would read one topic for
-        both.
+        """Raise CommandFailed if the SQL also names a topic that differs from `topic` only in letter case.
+
+        DuckDB ignores case, so it would read one topic for both "orders" and "Orders".
         """
         async with self._client.admin() as admin:
             other_topic_names = {
@@ -273,13 +282,13 @@ class _Query:
 
     def _interrupt(self) -> None:
         self._database.interrupt()
-        for request in self._open_scans.values():
-            request.cancel()
+        for batch_future in self._open_scans.values():
+            batch_future.cancel()
 
     async def _print_result(
-        self, result: duckdb.DuckDBPyRelation, output: str, print_rows: PrintRows
+        self, result: duckdb.DuckDBPyRelation, output_format: str, print_rows: PrintRows
     ) -> None:
-        batches = result_rows_as_text(result, output)
+        batches = result_rows_as_text(result, output_format)
         is_first = True
         try:
             while (
@@ -302,19 +311,27 @@ def _to_command_failure(error: duckdb.Error) -> CommandFailed:
 
 
 def result_rows_as_text(
-    result: duckdb.DuckDBPyRelation, output: str
+    result: duckdb.DuckDBPyRelation, output_format: str
 ) -> Generator[list[Row], None, None]:
     """Run the query, and yield its rows with each cell as text or JSON text. Raises duckdb.Error."""
-    cells = []
-    for number, kind in enumerate(map(str, result.types), 1):
-        cell = f"#{number}"  # Columns are selected by position, because names may repeat.
-        if kind == "BLOB":
-            cell = f"coalesce(try(decode({cell})), {cell}::varchar)"
-        elif kind in ("FLOAT", "DOUBLE") and output == "json":  # JSON has no NaN.
-            cell = f"if(isfinite({cell}), to_json({cell}), to_json({cell}::varchar))"
-        cells.append(f"to_json({cell})" if output == "json" else f"{cell}::varchar")
+    column_expressions = []
+    for column_number, column_type in enumerate(map(str, result.types), 1):
+        column_expression = (
+            f"#{column_number}"  # Columns are selected by position, because names may repeat.
+        )
+        if column_type == "BLOB":
+            column_expression = (
+                f"coalesce(try(decode({column_expression})), {column_expression}::varchar)"
+            )
+        elif column_type in ("FLOAT", "DOUBLE") and output_format == "json":  # JSON has no NaN.
+            column_expression = f"if(isfinite({column_expression}), to_json({column_expression}), to_json({column_expression}::varchar))"
+        column_expressions.append(
+            f"to_json({column_expression})"
+            if output_format == "json"
+            else f"{column_expression}::varchar"
+        )
     try:
-        with result.project(", ".join(cells)).to_arrow_reader(ROWS_AT_ONCE) as batches:
+        with result.project(", ".join(column_expressions)).to_arrow_reader(ROWS_AT_ONCE) as batches:
             for batch in filter(len, batches):
                 yield list(zip(*(column.to_pylist() for column in batch.columns), strict=True))
     except (OSError, pa.ArrowException) as error:  # Arrow wraps DuckDB's errors in these.

@@ -53,7 +53,7 @@ class AnalyticsSource:
         def note(text: str) -> None:
             loop.call_soon_threadsafe(self.reporter.note, text)  # A decoding thread logs the event.
 
-        LOG.addHandler(left_out := EventNoteHandler(note, "field_left_out"))
+        LOG.addHandler(omitted_field_handler := EventNoteHandler(note, "field_left_out"))
         try:
             async with self.new_client() as client:
                 yield client
@@ -65,34 +65,43 @@ class AnalyticsSource:
         except ModuleNotFoundError as error:  # A value has a schema, which needs an extra.
             raise CommandFailed(str(error)) from None
         finally:
-            LOG.removeHandler(left_out)
+            LOG.removeHandler(omitted_field_handler)
 
     async def plan_splits(
-        self, client: Client, choices: Sequence[PartitionSelection]
+        self, client: Client, partition_selections: Sequence[PartitionSelection]
     ) -> list[Split]:
         """Return the offset range to read from each chosen partition.
 
         Raises CommandFailed, ClientError and ValueError.
         """
-        logs = {
-            (log.topic, log.partition): log
-            for choice in choices
-            for log in await client.read(choice.topic, partitions=choice.numbers).splits()
+        splits_by_partition = {
+            (whole_split.topic, whole_split.partition): whole_split
+            for selection in partition_selections
+            for whole_split in await client.read(
+                selection.topic, partitions=selection.numbers
+            ).splits()
         }
-        bounds = {topic_partition: (log.start, log.end) for topic_partition, log in logs.items()}
+        bounds = {
+            topic_partition: (log.start, log.end)
+            for topic_partition, log in splits_by_partition.items()
+        }
         check_offset_in_range(self.range.start, bounds)
         async with client.admin() as admin:
-            starts = await resolve_position_to_offsets(
+            start_offsets = await resolve_position_to_offsets(
                 admin, client.consumer, self.range.start, bounds
             )
-            ends = await resolve_position_to_offsets(
+            end_offsets = await resolve_position_to_offsets(
                 admin, client.consumer, self.range.until or PositionSpec("end"), bounds
             )
         splits = []
-        for topic_partition, log in logs.items():
-            start = clamp_offset(starts[topic_partition], bounds[topic_partition])
+        for topic_partition, log in splits_by_partition.items():
+            start = clamp_offset(start_offsets[topic_partition], bounds[topic_partition])
             splits.append(
-                replace(log, start=start, end=clamp_offset(ends[topic_partition], (start, log.end)))
+                replace(
+                    log,
+                    start=start,
+                    end=clamp_offset(end_offsets[topic_partition], (start, log.end)),
+                )
             )
         return splits
 

@@ -48,7 +48,10 @@ class SavedMqttBacklogs:
         self._file = file
         self._decompressor = new_decompressor()
         self._batches: list[tuple[tuple[int, int], int, int, BatchHeader]] = []
-        """Each batch's partition and first offset, the place and size of its payload, and its header."""
+        """The index of the batches in the temporary file, in ascending order.
+
+        Each item is ((partition, base offset), file position of the payload, payload size, header).
+        """
         self._cached_batch_records = lru_cache(CACHED_BATCHES)(self._decode_batch)
 
     def add(self, partition: int, frames: bytes) -> None:

@@ -19,7 +19,10 @@ from streamlog.client.errors import error_from_proto, local_error
 from streamlog.model.errors import Reason
 
 CUT_TIMEOUT_MS: Final = 300_000
-"""The timeout for taking a cut, which queries every partition and so is slow in a large cluster."""
+"""The timeout for taking a cut, the consistent snapshot of the cluster that a backup saves.
+
+A cut queries every partition, so it is slow in a large cluster.
+"""
 CUT_RETRY_MS: Final = 250
 
 _FramesT = TypeVar("_FramesT", pb.ReadFramesResponse, pb.RestoreFramesResponse)
@@ -38,12 +41,15 @@ class Cut:
     taken_at_ms: int
     versions: Mapping[str, str]
     pages: Mapping[str, list[bytes]]
-    """The serialized State of each source whose version the caller did not know."""
+    """The downloaded sections of the snapshot, by section name, each as serialized `State` messages.
+
+    A section is left out if the caller already had its current version.
+    """
 
     def state(self, *sources: str) -> State:
         """Parse and merge the named sections of the snapshot, such as "topics"."""
         return State.FromString(
-            b"".join(page for source in sources for page in self.pages.get(source, ()))
+            b"".join(page for section_name in sources for page in self.pages.get(section_name, ()))
         )
 
 
@@ -71,13 +77,15 @@ class BackupClient:
         retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
         while True:
             for connection in self._metadata.connections_to_try():
-                began_ms = retries.remaining_ms
+                remaining_ms_before_attempt = retries.remaining_ms
                 try:
                     cut = await connection.watch.wait(self._take_cut_at_node(connection, request))
                 except ClientError as error:
                     self.retry_cause = error
                     # An attempt may have paused commits, so wait as long before the next one.
-                    pause_ms = max(CUT_RETRY_MS, min(began_ms - retries.remaining_ms, 5_000))
+                    pause_ms = max(
+                        CUT_RETRY_MS, min(remaining_ms_before_attempt - retries.remaining_ms, 5_000)
+                    )
                     if not (error.retriable and await retries.pause(pause_ms)):
                         raise
                 else:
@@ -109,16 +117,16 @@ class BackupClient:
         self,
         topic: str,
         request: pb.ReadFramesRequest | pb.RestoreFramesRequest,
-        response: type[_FramesT],
+        response_type: type[_FramesT],
     ) -> _FramesT:
         """Send a request to read or restore batches to the leader of the partition that it names."""
 
         async def ask(connection: NodeConnection, _: object, timeout_ms: float) -> list[_FramesT]:
-            answer = await connection.unary(request, response, timeout_ms)
-            if is_refused := answer.HasField("error"):
-                answer.error.message += f" (topic {topic})"
-            self.retry_cause = error_from_proto(answer.error) if is_refused else None
-            return [answer]
+            leader_response = await connection.unary(request, response_type, timeout_ms)
+            if is_refused := leader_response.HasField("error"):
+                leader_response.error.message += f" (topic {topic})"
+            self.retry_cause = error_from_proto(leader_response.error) if is_refused else None
+            return [leader_response]
 
         topic_metadata = await self._metadata.topic(topic, partitions=request.partition + 1)
         if topic_metadata.topic_id > request.topic_id:
@@ -129,10 +137,10 @@ class BackupClient:
         return (await self._leaders.each({partition: request}, ask))[partition]
 
     async def call_any_node(
-        self, request: Message, response: type[_ResponseT], *, idempotent: bool = True
+        self, request: Message, response_type: type[_ResponseT], *, idempotent: bool = True
     ) -> _ResponseT:
         """Send a request that needs no particular node to one of the nodes, and return the response."""
         wait_ms = self._metadata.policy.request_timeout_ms
         return await self._metadata.call_any_node(
-            request, response, idempotent=idempotent, wait_ms=wait_ms
+            request, response_type, idempotent=idempotent, wait_ms=wait_ms
         )

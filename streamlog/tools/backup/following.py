@@ -13,7 +13,10 @@ from streamlog.tools.backup.housekeeping import BackupCatalog
 from streamlog.tools.backup.saving import BackupSaver, SavedBackup
 
 REGULAR_BACKUP_INTERVAL_S: Final = 3_600.0
-"""The interval between regular backups. The backups in between are interim, and are soon pruned."""
+"""The interval between the backups that a continuous backup keeps long-term.
+
+The backups in between are called interim, and are soon pruned.
+"""
 PRUNE_INTERVAL_S: Final = 300.0
 
 
@@ -21,7 +24,7 @@ async def back_up_continuously(
     saver: BackupSaver,
     catalog: BackupCatalog,
     interval_s: float,
-    keep_ms: int | None,
+    retention_ms: int | None,
     report: Callable[[SavedBackup | Exception], None],
 ) -> NoReturn:
     """Make a backup every `interval_s` until the task is cancelled, and pass each outcome to `report`.
@@ -29,12 +32,12 @@ async def back_up_continuously(
     The caller must just have made a backup that is not an interim one. During an outage of the cluster or
     the object store, the attempts continue. Any other failure is raised.
     """
-    now_s = asyncio.get_running_loop().time
-    began_s = last_regular_backup_s = now_s()
+    clock_s = asyncio.get_running_loop().time
+    began_s = last_regular_backup_s = clock_s()
     last_prune_s = -math.inf
     while True:
-        await asyncio.sleep(max(began_s + interval_s - now_s(), interval_s / 5))
-        began_s = now_s()
+        await asyncio.sleep(max(began_s + interval_s - clock_s(), interval_s / 5))
+        began_s = clock_s()
         try:
             saved_backup = await saver.save(
                 interim=began_s - last_regular_backup_s < REGULAR_BACKUP_INTERVAL_S
@@ -44,7 +47,7 @@ async def back_up_continuously(
                 last_regular_backup_s = began_s
             if began_s - last_prune_s >= PRUNE_INTERVAL_S:
                 last_prune_s = began_s
-                await catalog.prune(keep_ms)
+                await catalog.prune(retention_ms)
         except (StoreFailed, ClientError) as error:
             if isinstance(error, ClientError) and not error.retriable:
                 raise

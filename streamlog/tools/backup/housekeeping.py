@@ -39,49 +39,49 @@ LOCK_EXPIRY_MS: Final = 60_000
 LOCK_RENEW_INTERVAL_S: Final = 10.0
 LOCK_POLL_INTERVAL_S: Final = 2.0
 """How often a waiting process checks another process's lock."""
-HOLD_EXPIRY_MS: Final = 7 * DAY_MS
+PRUNE_PROTECTION_EXPIRY_MS: Final = 7 * DAY_MS
 """An interrupted restore keeps its backup from being removed for this long."""
 
 
 @asynccontextmanager
 async def lock_location(
-    store: ObjectStore, token: str, holder: str, note: Callable[[str], None]
+    store: ObjectStore, lock_id: str, holder_description: str, note: Callable[[str], None]
 ) -> AsyncIterator[None]:
     """Hold the write lock of a backup location during the block.
 
-    `token` is a random name for the lock object. `holder` describes this process to others that find it.
+    `lock_id` is a random name for the lock object. `holder_description` describes this process to others that find it.
     """
-    name = f"{LOCKS}/{token}"
-    content = holder.encode()
-    write_lock = asyncio.Lock()
+    lock_object_name = f"{LOCKS}/{lock_id}"
+    content = holder_description.encode()
+    renewal_lock = asyncio.Lock()
 
     async def renew() -> None:
         while True:
             await asyncio.sleep(LOCK_RENEW_INTERVAL_S)
             with suppress(StoreFailed):
-                async with write_lock:
-                    await store.put(name, content)
+                async with renewal_lock:
+                    await store.put(lock_object_name, content)
 
     # The lock is written like a manifest, so that a store refuses that before anything is copied.
-    if not await create_object_if_absent(store, name, content):
+    if not await create_object_if_absent(store, lock_object_name, content):
         note(
             f"{store.location} has no conditional writes, so only the lock keeps two backups apart;"
             " do not start two at the same time"
         )
     renewal_task = asyncio.create_task(renew())
     try:
-        await _wait_for_other_locks(store, name, note)
+        await _wait_for_other_locks(store, lock_object_name, note)
         yield
     finally:
         try:  # A cancelled renewal could reach the store after the deletion, and restore the lock.
             with suppress(TimeoutError):
                 async with asyncio.timeout(LOCK_RENEW_INTERVAL_S):
-                    await write_lock.acquire()
+                    await renewal_lock.acquire()
         finally:
             renewal_task.cancel()
         await asyncio.wait([renewal_task])
         with suppress(StoreFailed):
-            await store.delete(name)
+            await store.delete(lock_object_name)
 
 
 async def _wait_for_other_locks(
@@ -93,14 +93,14 @@ async def _wait_for_other_locks(
     killed process's lock has expired.
     """
     clock = asyncio.get_running_loop().time
-    first_seen: dict[str, tuple[int, float]] = {}
+    first_seen_times_by_lock: dict[str, tuple[int, float]] = {}
     while True:
         locks = await store.list_objects(LOCKS)
         must_wait = False
         now_ms = max((lock.modified_at_ms for lock in locks), default=0)  # The store's own time.
         for other_lock in (lock for lock in locks if not lock.name.startswith(own_lock_name)):
-            is_new = other_lock.name not in first_seen
-            written_ms, seen_s = first_seen.setdefault(
+            is_new = other_lock.name not in first_seen_times_by_lock
+            written_ms, seen_s = first_seen_times_by_lock.setdefault(
                 other_lock.name, (other_lock.modified_at_ms, clock())
             )
             if other_lock.modified_at_ms != written_ms:
@@ -125,24 +125,24 @@ async def _wait_for_other_locks(
 
 @asynccontextmanager
 async def protect_from_pruning(
-    store: ObjectStore, number: int, reader: str, *, until_success: bool = False
+    store: ObjectStore, backup_number: int, reader_id: str, *, until_success: bool = False
 ) -> AsyncIterator[None]:
     """Protect a backup from pruning during the block, by writing a marker object to the store.
 
     A store that cannot be written to gives no protection. With `until_success`, the marker stays if the
     block fails.
     """
-    name = f"{HOLDS}/{number:012}-{reader}"
+    marker_name = f"{HOLDS}/{backup_number:012}-{reader_id}"
     has_succeeded = False
     with suppress(StoreFailed):
-        await store.put(name, b"")
+        await store.put(marker_name, b"")
     try:
         yield
         has_succeeded = True
     finally:
         if has_succeeded or not until_success:
             with suppress(StoreFailed):
-                await store.delete(name)
+                await store.delete(marker_name)
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,7 +151,10 @@ class BackupSummary:
 
     backup: int
     kind: str
-    """One of "regular", "interim" and "damaged"."""
+    """The kind of backup: "regular", "interim" or "damaged".
+
+    An interim backup is a short-lived one that a continuous backup makes between two regular ones.
+    """
     taken_at_ms: int = 0
     topics: int = 0
     records: int = 0
@@ -213,7 +216,7 @@ class BackupCatalog:
         return list(summaries_by_number.values())
 
     async def prune(self, keep_ms: int | None) -> list[int]:
-        """Delete interim backups, and those that are over `keep_ms` older than the newest.
+        """Delete the short-lived (interim) backups, and all that are over `keep_ms` older than the newest.
 
         Return the numbers of the deleted backups. The newest backup always stays, and so do the backups
         that `protect_from_pruning` protects.
@@ -240,7 +243,7 @@ class BackupCatalog:
         backup_numbers = []
         for marker in await self._store.list_objects(HOLDS):
             if match := re.match(rf"{HOLDS}/([0-9]{{12}})-", marker.name):
-                if now_ms - marker.modified_at_ms > HOLD_EXPIRY_MS:
+                if now_ms - marker.modified_at_ms > PRUNE_PROTECTION_EXPIRY_MS:
                     await self._store.delete(marker.name)
                 else:
                     backup_numbers.append(int(match[1]))

@@ -35,7 +35,7 @@ from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 CATALOG_SOURCE: Final = f"{MESSAGING_TOPIC}/0"
-"""The name of the catalog among the sources of a cut."""
+"""The name of the section of a backup's state that holds the messaging catalog."""
 
 
 def is_stored_queue_topic(topic: Topic) -> bool:
@@ -88,7 +88,7 @@ class SavedMessagingCatalog:
         catalog would refuse an entry.
         """
         snapshot = Change(version=1, put=cluster_state.messaging).SerializeToString()
-        draft = CatalogDraft(CatalogMachine().restore(snapshot))
+        catalog_draft = CatalogDraft(CatalogMachine().restore(snapshot))
         chosen_entries = (
             self._choose_all_entries(restored_topics)
             if is_whole
@@ -97,8 +97,8 @@ class SavedMessagingCatalog:
         return [
             encode_entry(entry)
             for entry in map(self._with_new_queue_id, chosen_entries)
-            if _binding_destination_exists(entry, draft.topology)
-            and draft.apply_command(ACTION_DECLARE, entry)
+            if _binding_destination_exists(entry, catalog_draft.topology)
+            and catalog_draft.apply_command(ACTION_DECLARE, entry)
         ]
 
     def _choose_all_entries(self, restored_topics: Collection[str]) -> list[CatalogEntry]:

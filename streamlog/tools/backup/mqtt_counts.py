@@ -16,39 +16,46 @@ from streamlog.tools.backup.repository import BackupRepository
 
 
 def is_hub_source(source: str) -> bool:
-    """Return whether this source of a backup's state holds MQTT sessions and retained messages."""
+    """Return whether the named section of a backup's state holds MQTT sessions and retained messages."""
     return source.partition("/")[0] in (MESSAGING_TOPIC, SESSIONS_TOPIC)
 
 
 def lacks_mqtt_counts(source: str, saved_state: SavedState) -> bool:
-    """Return whether this is a hub's state that was saved without its counts."""
+    """Return whether a backup's section holds MQTT state, but no count of sessions and retained messages."""
     return is_hub_source(source) and not saved_state.HasField("mqtt_counts")
 
 
 def count_mqtt_state(pages: Iterable[State]) -> MqttCounts:
-    """Count the sessions and retained messages in the pages of a hub's state.
+    """Count the MQTT sessions and retained messages in one hub's backed-up state.
 
-    A guest session at the central hub is left out, because it belongs to a session of another hub.
+    A session with a `guest_key` at the central hub is left out, because it only stands for a session
+    of another hub.
     """
     session_count = 0
     retained_count = 0
     for page in pages:
-        for piece in page.hub:
-            if piece.HasField("session") and (piece.hub or not piece.session.guest_key):
+        for hub_entry in page.hub:
+            if hub_entry.HasField("session") and (hub_entry.hub or not hub_entry.session.guest_key):
                 session_count += 1
-            retained_count += piece.HasField("retained")
+            retained_count += hub_entry.HasField("retained")
     return MqttCounts(sessions=session_count, retained_messages=retained_count)
 
 
 def stored_mqtt_counts(manifest: Manifest) -> MqttCounts | None:
-    """Return the totals of all hubs, or None if the manifest lacks the counts of one."""
+    """Return a backup's total numbers of MQTT sessions and retained messages, from its manifest alone.
+
+    Return None if the manifest lacks the counts of any hub.
+    """
     if any(lacks_mqtt_counts(source, state) for source, state in manifest.states.items()):
         return None
     return _sum_counts([state.mqtt_counts for state in manifest.states.values()])
 
 
 async def fetch_mqtt_counts(repository: BackupRepository, manifest: Manifest) -> MqttCounts:
-    """Return the totals of all hubs, and download the states that lack counts. Raises BackupDamaged."""
+    """Return a backup's total numbers of MQTT sessions and retained messages. Raises BackupDamaged.
+
+    If the manifest lacks a hub's counts, that hub's state is downloaded and counted.
+    """
     hub_counts = []
     for source, saved_state in manifest.states.items():
         if lacks_mqtt_counts(source, saved_state):

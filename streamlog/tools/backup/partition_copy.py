@@ -25,12 +25,15 @@ from streamlog.tools.backup.repository import BackupDataWriter
 
 CHUNK_BYTES: Final = 8 << 20
 CHUNKS_TO_JOIN_MIN: Final = 16
-"""This many small chunks of similar size are copied again as one, which keeps manifests short."""
+"""The minimum number of small pieces of a partition's backup that are copied again as one piece.
+
+The pieces (chunks) must have similar sizes. Merging them keeps manifests short.
+"""
 BLOAT_FACTOR_MAX: Final = 3
-"""A compacted partition is copied from scratch when its copy exceeds its size by this factor."""
+"""How many times larger than a compacted partition its backup may grow before it is made from scratch."""
 
 ProgressCallback = Callable[[int, int, int], None]
-"""A callback for progress, which gets numbers of offsets, records and bytes."""
+"""A callback that gets the numbers of offsets, records and bytes that a backup has just copied."""
 
 
 def reusable_chunks(
@@ -88,10 +91,11 @@ def _first_chunk_to_merge(chunks: Sequence[Chunk]) -> int:
 
 
 class PartitionBackup:
-    """Copies one partition's batches to the object store in chunks, and lists the chunks in the manifest.
+    """Copies one partition's batches to the object store, and lists them in the backup's manifest.
 
-    `saved` is the partition's entry in the manifest. Invariant: it is always in a state from which
-    another attempt, up to a later end offset, can continue.
+    The batches are stored in chunks of consecutive offsets. `saved` is the partition's entry in the
+    manifest. Invariant: that entry is always in a state from which another attempt, up to a later end
+    offset, can continue.
     """
 
     def __init__(self, topic: Topic, number: int, saved: SavedPartition) -> None:

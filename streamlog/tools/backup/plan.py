@@ -47,9 +47,13 @@ SOURCES_BY_KIND: Final = {
     "access": "access",
     "messaging": internal_topics.MESSAGING_TOPIC,
 }
-"""The kinds of state that a restore can include, each with the name of its sources in a cut."""
-RETENTION_SHARE: Final = 0.1
-"""Retention by age is switched off if the backup is older than this share of a topic's retention.ms."""
+"""Maps each kind of state that a restore can include to the name of its sections in a backup."""
+BACKUP_AGE_RETENTION_SHARE_MAX: Final = 0.1
+"""The share of a topic's retention.ms that a backup's age may reach without affecting a restore.
+
+If the backup is older, the restored topic gets unlimited retention by age, so that its records do
+not expire at once.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +61,7 @@ class RestoreOptions:
     """The options of a restore: which parts of a backup to restore, and with which changes."""
 
     topics: Sequence[str] = ()
-    """Names or shell patterns. If there are none, all topics are restored."""
+    """The names or shell patterns of the topics to restore. If there are none, all topics are restored."""
     excluded: Sequence[str] = ()
     new_name: str = ""
     kinds: Collection[str] = tuple(SOURCES_BY_KIND)
@@ -97,10 +101,13 @@ class RestorePlan:
     state: State = field(default_factory=State)
     """The state to restore besides the records. It still has the backup's topic ids."""
     existing_topic_ids: dict[int, int] = field(default_factory=dict)
-    """The ids in the cluster of the backup's topics that need no restoring, by their saved ids."""
+    """Maps the saved id of each topic that the target cluster already has to its id in that cluster."""
     notes: list[str] = field(default_factory=list)
     has_erasures: bool = False
-    """Whether the backups or the cluster know of key erasures under the name of a planned topic."""
+    """Whether keys were ever ordered erased from a topic with the name of one that is being restored.
+
+    The erasures come from the backups and from the target cluster.
+    """
 
     @property
     def is_resumed(self) -> bool:
@@ -109,26 +116,31 @@ class RestorePlan:
 
 
 def plan_restore(
-    manifest: Manifest, saved_state: State, target: Cut, options: RestoreOptions
+    manifest: Manifest, saved_state: State, target_cut: Cut, options: RestoreOptions
 ) -> RestorePlan:
-    """Decide which topics and state to restore into the `target` cluster. Raises CommandFailed.
+    """Decide which topics and state to restore into the `target_cut` cluster. Raises CommandFailed.
 
     `saved_state` is the backed-up state that the user chose, such as consumer groups and queues, plus the
     schemas.
     """
     plan = RestorePlan(manifest)
-    cluster_state = target.state(*target.versions)
+    cluster_state = target_cut.state(*target_cut.versions)
     catalog = SavedMessagingCatalog(manifest, saved_state)
-    leftover_topics = set[str]()
+    deleted_queue_topics = set[str]()
     queues = list(saved_state.queues)
     if "messaging" in options.kinds and CATALOG_SOURCE in manifest.states:
-        leftover_topics = catalog.topics_of_deleted_queues()
+        deleted_queue_topics = catalog.topics_of_deleted_queues()
         queues = [queue for queue in queues if not catalog.is_orphaned_queue(queue)]
     _plan_topics(
-        plan, cluster_state, target, options, leftover_topics, catalog.topics_of_unused_queues
+        plan,
+        cluster_state,
+        target_cut,
+        options,
+        deleted_queue_topics,
+        catalog.topics_of_unused_queues,
     )
     _plan_groups(plan, saved_state, cluster_state)
-    _plan_queues(plan, queues, cluster_state, leftover_topics)
+    _plan_queues(plan, queues, cluster_state, deleted_queue_topics)
     _plan_messaging(plan, catalog, cluster_state, options)
     topic_ids = {topic.saved.topic.topic_id for topic in plan.topics}
     plan.state.scheduled.extend(
@@ -138,19 +150,19 @@ def plan_restore(
     )
     _plan_schemas(plan, saved_state, cluster_state, restores="schemas" in options.kinds)
     _plan_access(plan, saved_state, cluster_state)
-    users = {"", *(entry.user.name for entry in (*cluster_state.access, *plan.state.access))}
-    _check_queue_owners_exist(plan, users)
+    user_names = {"", *(entry.user.name for entry in (*cluster_state.access, *plan.state.access))}
+    _check_queue_owners_exist(plan, user_names)
     if not options.topics:
-        _plan_mqtt_state(plan, saved_state, cluster_state, users)
+        _plan_mqtt_state(plan, saved_state, cluster_state, user_names)
     return plan
 
 
 def _plan_topics(
     plan: RestorePlan,
     cluster_state: State,
-    target: Cut,
+    target_cut: Cut,
     options: RestoreOptions,
-    leftover_topics: set[str],
+    deleted_queue_topics: set[str],
     unused_queue_topics: set[str],
 ) -> None:
     manifest = plan.manifest
@@ -158,14 +170,15 @@ def _plan_topics(
     restore_id = str(manifest.cut_id % 2**53 + 1)
     for topic in (saved_topic.topic for saved_topic in manifest.topics):
         if (existing_topic := existing_topics.get(topic.name)) is not None and (
-            (target.cluster_id, existing_topic.topic_id) == (manifest.cluster_id, topic.topic_id)
+            (target_cut.cluster_id, existing_topic.topic_id)
+            == (manifest.cluster_id, topic.topic_id)
             or existing_topic.settings.get(RESTORE_ID) == restore_id
         ):
             plan.existing_topic_ids[topic.topic_id] = existing_topic.topic_id
     conflicting_names = []
-    finished_names = []
+    already_restored_names = []
     for saved_topic in _choose_topics(manifest, options, unused_queue_topics):
-        if saved_topic.topic.name in leftover_topics:
+        if saved_topic.topic.name in deleted_queue_topics:
             plan.notes.append(
                 f"topic {saved_topic.topic.name} is left out, because its queue had been deleted"
             )
@@ -183,7 +196,7 @@ def _plan_topics(
         ):
             conflicting_names.append(name)
         elif existing_topic is not None and RESTORE_IN_PROGRESS not in existing_topic.settings:
-            finished_names.append(name)
+            already_restored_names.append(name)
         else:
             settings = _restored_settings(saved_topic, options) | {
                 RESTORE_ID: topic_restore_id,
@@ -200,7 +213,7 @@ def _plan_topics(
                     options.settings,
                 )
             )
-    if taken_names := conflicting_names + ([] if plan.is_resumed else finished_names):
+    if taken_names := conflicting_names + ([] if plan.is_resumed else already_restored_names):
         advice = "delete it, leave it out with --exclude, or restore one topic under another name with --as"
         if all(is_stored_queue_topic(existing_topics[name]) for name in taken_names):
             advice = "stop the applications that declare its queue and delete that queue, or leave the topic out with --exclude"
@@ -210,7 +223,7 @@ def _plan_topics(
             f"the cluster already has the topic {join_first_few(taken_names)}", advice
         )
     if not options.keep_retention and "retention.ms" not in options.settings:
-        _lift_retention_if_backup_is_old(plan, target.taken_at_ms - manifest.taken_at_ms)
+        _lift_retention_if_backup_is_old(plan, target_cut.taken_at_ms - manifest.taken_at_ms)
 
 
 def _restored_settings(saved_topic: SavedTopic, options: RestoreOptions) -> dict[str, str]:
@@ -220,8 +233,8 @@ def _restored_settings(saved_topic: SavedTopic, options: RestoreOptions) -> dict
     dropped, because it would undo the override.
     """
     saved_settings = {
-        key: text
-        for key, text in saved_topic.topic.settings.items()
+        key: setting_value
+        for key, setting_value in saved_topic.topic.settings.items()
         if key.removeprefix(DECLARED_KEY_PREFIX) not in options.settings
     }
     name = saved_topic.topic.name
@@ -258,7 +271,7 @@ def _lift_retention_if_backup_is_old(plan: RestorePlan, age_ms: int) -> None:
     """Give unlimited retention to the planned topics whose restored records would soon expire."""
     for topic in plan.topics:
         retention_ms = TopicConfig.from_stored(topic.settings).effective_retention_ms
-        if retention_ms != UNLIMITED and age_ms > RETENTION_SHARE * retention_ms:
+        if retention_ms != UNLIMITED and age_ms > BACKUP_AGE_RETENTION_SHARE_MAX * retention_ms:
             topic.settings["retention.ms"] = str(UNLIMITED)
             plan.notes.append(
                 f"topic {topic.name} gets unlimited retention, because the backup is {format_duration(age_ms)}"
@@ -284,7 +297,7 @@ def _plan_queues(
     plan: RestorePlan,
     saved_queues: Sequence[QueueChange],
     cluster_state: State,
-    leftover_topics: set[str],
+    deleted_queue_topics: set[str],
 ) -> None:
     restored_topics = {topic.name for topic in plan.topics}
     absent_topics = {
@@ -294,18 +307,18 @@ def _plan_queues(
     } - restored_topics
     backup_topics = {
         saved_topic.topic.name for saved_topic in plan.manifest.topics
-    } - leftover_topics
+    } - deleted_queue_topics
     existing_queue_ids = {queue.head.name: queue.head.queue_id for queue in cluster_state.queues}
     for queue in saved_queues:
         name = queue.head.name
         source_topics = bound_topics(queue.definition)
         queue_id = queue.head.queue_id ^ plan.manifest.cut_id  # Old receipts must not be accepted.
-        is_stored = plan.is_resumed and existing_queue_ids.get(name) == queue_id
+        is_already_restored = plan.is_resumed and existing_queue_ids.get(name) == queue_id
         # A queue whose topics were excluded or deleted comes back only with the whole cluster.
         is_wanted = not restored_topics.isdisjoint(source_topics) or (
             restored_topics == backup_topics and name not in existing_queue_ids
         )
-        if is_stored or not is_wanted:
+        if is_already_restored or not is_wanted:
             continue
         if name in existing_queue_ids:
             advice = "delete it to get its saved state back, or add --without queues to let the present queue deliver all restored records"
@@ -338,7 +351,7 @@ def _plan_messaging(
         ) from None
 
 
-def _check_queue_owners_exist(plan: RestorePlan, users: set[str]) -> None:
+def _check_queue_owners_exist(plan: RestorePlan, user_names: set[str]) -> None:
     """Raise CommandFailed if a restored queue would be deleted because its owner does not exist."""
     entries = map(decode_entry, plan.state.messaging)
     owners = {
@@ -347,7 +360,7 @@ def _check_queue_owners_exist(plan: RestorePlan, users: set[str]) -> None:
         if isinstance(entry, CatalogQueue) and entry.is_deleted_with_owner
     }
     if unknown_owners := sorted(
-        owner for owner in owners - users if not owner.startswith(OIDC_PREFIX)
+        owner for owner in owners - user_names if not owner.startswith(OIDC_PREFIX)
     ):
         reason = f"the cluster lacks the user {join_first_few(unknown_owners)}, who has subscriptions or delayed messages"
         raise _restore_refused_error(
@@ -356,7 +369,7 @@ def _check_queue_owners_exist(plan: RestorePlan, users: set[str]) -> None:
 
 
 def _plan_mqtt_state(
-    plan: RestorePlan, saved_state: State, cluster_state: State, users: set[str]
+    plan: RestorePlan, saved_state: State, cluster_state: State, user_names: set[str]
 ) -> None:
     """Add the MQTT sessions and retained messages that the cluster lacks."""
 
@@ -373,7 +386,7 @@ def _plan_mqtt_state(
     }
     unknown_users = set[str]()
     for hub_entry in merge_hub_backups(saved_state.hub):
-        if (user := hub_entry.session.user) not in users and not user.startswith(OIDC_PREFIX):
+        if (user := hub_entry.session.user) not in user_names and not user.startswith(OIDC_PREFIX):
             unknown_users.add(user)
         elif hub_entry.HasField("chunk") or key_of(hub_entry) not in existing_keys:
             plan.state.hub.append(hub_entry)
@@ -388,8 +401,8 @@ def _plan_mqtt_state(
         )
     bytes_by_mailbox = Counter[tuple[str, ...]]()
     for hub_entry in plan.state.hub:
-        for copy in hub_entry.copies:
-            bytes_by_mailbox[tuple(copy.mailbox)] += hub_entry.chunk.size_bytes + len(
+        for mailbox_copy in hub_entry.copies:
+            bytes_by_mailbox[tuple(mailbox_copy.mailbox)] += hub_entry.chunk.size_bytes + len(
                 hub_entry.message.record
             )
     if bytes_by_mailbox:
@@ -407,7 +420,7 @@ def _plan_mqtt_state(
 def _plan_schemas(
     plan: RestorePlan, saved_state: State, cluster_state: State, *, restores: bool
 ) -> None:
-    """Add the backup's schemas to the plan or, without `restores`, check that the cluster has them.
+    """Add the backup's schemas to the plan or, if `restores` is false, check that the cluster has them.
 
     Records refer to schemas by id, and are not inspected. A topic is assumed to need the schemas of its
     subjects TOPIC-key and TOPIC-value.

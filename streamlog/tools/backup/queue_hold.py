@@ -18,7 +18,7 @@ CALL_TIMEOUT_S: Final = 5.0
 
 @dataclass(slots=True)
 class QueueHold:
-    """A backup's request that broker queues keep their messages until it has copied them.
+    """A backup's request that broker queues keep their messages until the backup has copied them.
 
     The hold takes effect when the backup requests a snapshot with `hold_id`, if the cluster has a
     messaging catalog.
@@ -31,19 +31,20 @@ class QueueHold:
 
 
 @asynccontextmanager
-async def hold_queues(calls: BackupClient) -> AsyncIterator[QueueHold]:
-    """Yield a `QueueHold`, renew it in the background during the block, and release it afterwards.
+async def hold_queues(backup_client: BackupClient) -> AsyncIterator[QueueHold]:
+    """Make broker queues keep their messages during the block, so that a backup can copy them.
 
-    If the block fails, the hold is left to expire.
+    Yield the `QueueHold`, which takes effect when the backup takes a cut with its id. The hold is
+    renewed in the background, and released after the block. If the block fails, it is left to expire.
     """
-    hold = QueueHold(int.from_bytes(calls.environment.random_bytes(8)) or 1)
+    hold = QueueHold(int.from_bytes(backup_client.environment.random_bytes(8)) or 1)
 
     async def send(*, release: bool) -> None:
         if hold.has_begun:
             request = HoldQueuesRequest(hold_id=hold.hold_id, release=release)
             with suppress(ClientError, TimeoutError):  # A lost hold only costs a later cut.
                 async with asyncio.timeout(CALL_TIMEOUT_S):
-                    await calls.call_any_node(request, HoldQueuesResponse)
+                    await backup_client.call_any_node(request, HoldQueuesResponse)
 
     async def renew() -> None:
         while True:

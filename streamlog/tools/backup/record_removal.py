@@ -16,7 +16,7 @@ from streamlog.storage.segments.orders import Erasure
 from streamlog.storage.segments.segment_file import SegmentIdentity
 
 Erasures = Sequence[tuple[Offset, Erasure]]
-"""Each erasure with the offset below which it applies."""
+"""The requests to erase the records of certain keys, each with the offset below which it applies."""
 
 
 def erasures_for(
@@ -27,9 +27,9 @@ def erasures_for(
 ) -> Erasures:
     """Return the key erasures to apply to a backed-up partition, each with its end offset.
 
-    `recorded_erasures` has the erasures of all topics that had the topic's name in the backup, or its new name. An
-    erasure from a different topic of that name applies too if it was ordered after the backup, since that
-    topic may be a restored copy.
+    `recorded_erasures` has the erasures of every topic that has had this topic's saved name or its new
+    name. An erasure from a different topic of that name applies too if it was ordered after the backup,
+    since that topic may be a restored copy.
     """
     applicable_erasures = []
     for erasure in recorded_erasures:
@@ -52,22 +52,23 @@ def remove_records(
     Return the remaining batches, which begin exactly at `start`, and the number of removed records. `end`
     is the end offset of `frames`.
     """
-    digests: dict[tuple[int, bytes], set[bytes]] = {}
+    digests_by_end_and_salt: dict[tuple[int, bytes], set[bytes]] = {}
     for erasure_end_offset, erasure in erasures:
         if erasure_end_offset > start:
-            digests.setdefault((min(erasure_end_offset, end), erasure.salt), set()).update(
-                erasure.digests
-            )
+            digests_by_end_and_salt.setdefault(
+                (min(erasure_end_offset, end), erasure.salt), set()
+            ).update(erasure.digests)
     merged_erasures = (
         (Offset(erasure_end_offset), Erasure(salt, frozenset(key_digests)))
-        for (erasure_end_offset, salt), key_digests in digests.items()
+        for (erasure_end_offset, salt), key_digests in digests_by_end_and_salt.items()
     )
-    rules = Rules(Offset(start), erasures=tuple(merged_erasures))
+    removal_rules = Rules(Offset(start), erasures=tuple(merged_erasures))
     first_header = read_header(frames)
     if first_header.base_offset == start and (
-        not digests
+        not digests_by_end_and_salt
         or all(
-            rules.end_if_all_kept(frame_group) for frame_group in _split_for_cleaner(frames, start)
+            removal_rules.end_if_all_kept(frame_group)
+            for frame_group in _split_for_cleaner(frames, start)
         )
     ):
         return frames, 0
@@ -77,7 +78,7 @@ def remove_records(
         partition=first_header.partition,
         group_id=GroupId(0),
     )
-    rewriter = Rewriter(rules, identity, Offset(start), 0)
+    rewriter = Rewriter(removal_rules, identity, Offset(start), 0)
     remaining_frames = (
         b"".join(map(rewriter.feed, _split_for_cleaner(frames, start))) + rewriter.finish()
     )

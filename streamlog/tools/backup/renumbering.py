@@ -65,11 +65,11 @@ def _renumber_queue(saved_queue: QueueChange, new_topic_ids: Mapping[int, int]) 
     if queue.head.HasField("group"):
         queue.head.group.topic_id = new_topic_ids.get(queue.head.group.topic_id, 0)
     for field_name in ("passed_over", "unseen"):
-        (by_partition := getattr(queue.head, field_name)).clear()
+        (values_by_partition := getattr(queue.head, field_name)).clear()
         for key, value in getattr(saved_queue.head, field_name).items():
             topic_id, partition = map(int, key.split("/"))
             if topic_id in new_topic_ids:
-                by_partition[f"{new_topic_ids[topic_id]}/{partition}"] = value
+                values_by_partition[f"{new_topic_ids[topic_id]}/{partition}"] = value
     _filter_columnar_rows(
         queue.opened, [topic_id in new_topic_ids for topic_id in queue.opened.topic_id]
     )

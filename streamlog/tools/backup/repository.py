@@ -35,7 +35,10 @@ MANIFESTS = "backups"
 DATA = "data"
 UNFINISHED = "unfinished"
 PACKED_PART_BYTES_MAX: Final = 1 << 20
-"""Parts up to this size are packed into a shared object, because a store charges for each request."""
+"""The largest piece of backup data that is packed into a shared object instead of getting its own.
+
+Packing saves money, because an object store charges for each request.
+"""
 PACK_BYTES: Final = 4 << 20
 _MAGIC: Final = b"streamlog backup\n"
 
@@ -44,9 +47,9 @@ class BackupDamaged(CommandFailed):
     """An object of a backup is missing, or does not have the content that was written."""
 
 
-def manifest_name(number: int) -> str:
+def manifest_name(backup_number: int) -> str:
     """Return the name of the object that holds the manifest of the backup with this number."""
-    return f"{MANIFESTS}/{number:012}"
+    return f"{MANIFESTS}/{backup_number:012}"
 
 
 def object_name(part: Part) -> str:
@@ -94,32 +97,32 @@ class BackupRepository:
         )
         return [int(name) for name in names if re.fullmatch("[0-9]{12}", name)]
 
-    async def choose_manifest(self, number: int | None) -> Manifest:
+    async def choose_manifest(self, backup_number: int | None) -> Manifest:
         """Return the manifest of the backup with this number, or of the newest backup for None."""
-        if not (numbers := await self.backup_numbers()):
+        if not (backup_numbers := await self.backup_numbers()):
             raise CommandFailed(f"there is no backup in {self.location}")
-        if number is not None and number not in numbers:
+        if backup_number is not None and backup_number not in backup_numbers:
             raise CommandFailed(
-                f"there is no backup {number} in {self.location}; the newest is {numbers[-1]}, and"
+                f"there is no backup {backup_number} in {self.location}; the newest is {backup_numbers[-1]}, and"
                 " 'streamlog backup list' shows them all"
             )
-        return await self.read_manifest(number or numbers[-1])
+        return await self.read_manifest(backup_number or backup_numbers[-1])
 
-    async def read_manifest(self, number: int) -> Manifest:
+    async def read_manifest(self, backup_number: int) -> Manifest:
         """Return a backup's manifest. Raises BackupDamaged, or ObjectMissing if the backup was pruned."""
-        return await self._load_manifest(manifest_name(number))
+        return await self._load_manifest(manifest_name(backup_number))
 
-    async def newest_intact_manifest(self, numbers: list[int]) -> Manifest | None:
+    async def newest_intact_manifest(self, backup_numbers: list[int]) -> Manifest | None:
         """Return the newest undamaged manifest among these backup numbers, or None."""
-        for number in reversed(numbers):
+        for backup_number in reversed(backup_numbers):
             with suppress(BackupDamaged):
-                return await self.read_manifest(number)
+                return await self.read_manifest(backup_number)
         return None
 
-    async def read_partial_manifest(self, number: int) -> Manifest | None:
+    async def read_partial_manifest(self, backup_number: int) -> Manifest | None:
         """Return the partial manifest that an interrupted run saved for this backup number, if any."""
         with suppress(ObjectMissing, BackupDamaged):
-            if (manifest := await self._load_manifest(UNFINISHED)).number == number:
+            if (manifest := await self._load_manifest(UNFINISHED)).number == backup_number:
                 return manifest
         return None
 
@@ -157,10 +160,10 @@ class BackupRepository:
             state.MergeFromString(zstandard.decompress(await self.read(part, description)))
         return state
 
-    def damage_error(self, part: Part, description: str, fault: str) -> BackupDamaged:
+    def damage_error(self, part: Part, description: str, problem_text: str) -> BackupDamaged:
         """Return a BackupDamaged error that names the missing or corrupt object, and what it holds."""
         return BackupDamaged(
-            f"the object {object_name(part)} in {self.location} {fault}; it holds {description}"
+            f"the object {object_name(part)} in {self.location} {problem_text}; it holds {description}"
         )
 
     async def _load_manifest(self, name: str) -> Manifest:
@@ -202,10 +205,13 @@ class BackupDataWriter:
         self._unreferenced_objects: list[str] = []
         """The stored objects that no manifest, complete or partial, refers to yet."""
         self.size_bytes = 0
-        """The size of all parts so far."""
+        """The total size of the backup data that was added to this writer so far."""
 
     async def add(self, content: bytes) -> Part:
-        """Store the bytes, or buffer them if they are small, and return the part that locates them."""
+        """Store a piece of backup data, and return the `Part` that names its object and byte range.
+
+        A small piece is only buffered until the next `flush`.
+        """
         part = Part(
             backup=self._backup_number, length=len(content), crc32c=google_crc32c.value(content)
         )

@@ -81,7 +81,7 @@ class Restorer:
         """
         repository = self._repository
         saved_state = State()
-        target = await self._calls.take_cut(["*"], {})
+        target_cut = await self._calls.take_cut(["*"], {})
         sources_to_load = [SOURCES_BY_KIND[kind] for kind in options.kinds]
         if "messaging" in options.kinds:
             sources_to_load.append(SESSIONS_TOPIC)
@@ -90,20 +90,20 @@ class Restorer:
         for source, state in sorted(manifest.states.items()):
             if source.partition("/")[0] in sources_to_load:
                 saved_state.MergeFrom(await repository.state(state.pages, f"the state of {source}"))
-        plan = plan_restore(manifest, saved_state, target, options)
+        plan = plan_restore(manifest, saved_state, target_cut, options)
         if feature := newest_feature_used(plan.state):
             await self._check_cluster_version(feature)
         for topic in plan.topics:
             await self._create_topic(topic, validate_only=True)
         await self._add_access_entries(plan.state.access[:ENTRIES_PER_CALL], validate_only=True)
         if erase:
-            await self._load_erasures(plan, target, options)
+            await self._load_erasures(plan, target_cut, options)
         manifest_to_check = Manifest(topics=[topic.saved for topic in plan.topics])
         manifest_to_check.topics.extend(needed_mailbox_topics(manifest, plan.state))
-        check = (
+        find_problems = (
             partial(find_damaged_objects, tally=self._progress) if verify else find_missing_objects
         )
-        for problem in await check(repository, manifest_to_check):
+        for problem in await find_problems(repository, manifest_to_check):
             raise problem
         return plan
 
@@ -117,7 +117,9 @@ class Restorer:
                 f"nothing was restored, because {reason}, or add --without {feature.kind}"
             )
 
-    async def _load_erasures(self, plan: RestorePlan, target: Cut, options: RestoreOptions) -> None:
+    async def _load_erasures(
+        self, plan: RestorePlan, target_cut: Cut, options: RestoreOptions
+    ) -> None:
         """Load the key erasures of the newest backup and of the cluster, for `run` to apply."""
         backup_numbers = await self._repository.backup_numbers()
         newest_manifest = (
@@ -134,7 +136,7 @@ class Restorer:
             state = await self._repository.state(newest_manifest.erasures, "a list of erasures")
         except BackupDamaged as error:
             raise BackupDamaged(f"{error}, which --without erasures does not need") from None
-        cluster_erasures = target.state(f"{ERASURES_TOPIC}/0").erasures
+        cluster_erasures = target_cut.state(f"{ERASURES_TOPIC}/0").erasures
         for erasure in (*state.erasures, *cluster_erasures):
             erasure.ClearField("number")
             self._erasures_by_topic.setdefault(erasure.topic, []).append(erasure)
@@ -152,7 +154,7 @@ class Restorer:
             erasure
             for erasure in state.erasures
             if (erasure.topic in topic_names or not options.topics)
-            and erasure.cluster_id != target.cluster_id
+            and erasure.cluster_id != target_cut.cluster_id
             and erasure.SerializeToString(deterministic=True) not in serialized_erasures
         )
 
@@ -209,9 +211,13 @@ class Restorer:
             plan.topics, key=lambda topic: is_stored_queue_topic(topic.saved.topic)
         ):
             # The backup may have become too old for the retention during an interruption.
-            retention = {key: text for key, text in topic.settings.items() if key == "retention.ms"}
+            retention_setting = {
+                key: setting_value
+                for key, setting_value in topic.settings.items()
+                if key == "retention.ms"
+            }
             request = admin.AlterTopicRequest(
-                name=topic.name, set=retention, unset=[RESTORE_IN_PROGRESS]
+                name=topic.name, set=retention_setting, unset=[RESTORE_IN_PROGRESS]
             )
             await self._calls.call_any_node(request, admin.AlterTopicResponse)
 
@@ -232,10 +238,10 @@ class Restorer:
     async def _create_topic(self, topic: PlannedTopic, *, validate_only: bool = False) -> None:
         if topic.topic_id:  # An interrupted restore has created it, maybe with other settings.
             if topic.chosen:
-                change = admin.AlterTopicRequest(
+                alter_request = admin.AlterTopicRequest(
                     name=topic.name, set=topic.chosen, validate_only=validate_only
                 )
-                await self._calls.call_any_node(change, admin.AlterTopicResponse)
+                await self._calls.call_any_node(alter_request, admin.AlterTopicResponse)
             return
         request = admin.CreateTopicRequest(
             name=topic.name,
@@ -245,7 +251,7 @@ class Restorer:
             validate_only=validate_only,
         )
         try:
-            answer = await self._calls.call_any_node(
+            response = await self._calls.call_any_node(
                 request, admin.CreateTopicResponse, idempotent=validate_only
             )
         except ClientError as error:
@@ -254,7 +260,7 @@ class Restorer:
             advice = _ADVICE_BY_REASON.get(error.reason, "")
             raise CommandFailed(f"topic {topic.name} cannot be created: {error}{advice}") from error
         if not validate_only:
-            topic.topic_id = answer.topic.topic_id
+            topic.topic_id = response.topic.topic_id
 
     async def _restore_partition_records(
         self, plan: RestorePlan, topic: PlannedTopic, partition_id: int
@@ -293,7 +299,7 @@ class Restorer:
 
         end_offset = await send(make_request())
         first_offset = chunks[0].base if chunks else bounds.start
-        has_holes = (
+        has_offset_gaps = (
             bool(end_offset and erasures)
             or sum(chunk.records for chunk in chunks) < bounds.end - first_offset
         )
@@ -309,10 +315,10 @@ class Restorer:
                 )
                 frames, erased_count = await self._calls.environment.offload(filter_frames)
                 self.erased_records = self.erased_records + erased_count
-                has_holes = has_holes or erased_count > 0
+                has_offset_gaps = has_offset_gaps or erased_count > 0
                 await append(_each_frame(frames))
             self._progress.add(chunk.part.length, chunk.records, chunk.part.length)
-        await send(make_request(finish=True, start=bounds.start, has_holes=has_holes))
+        await send(make_request(finish=True, start=bounds.start, has_holes=has_offset_gaps))
 
 
 def _each_frame(frames: bytes) -> Iterator[bytes]:

@@ -43,19 +43,19 @@ class RetryingStore:
         return await self._retry(lambda: self._store.list_objects(folder))
 
     async def _retry(self, request: Callable[[], Awaitable[_ResultT]]) -> _ResultT:
-        now_s = asyncio.get_running_loop().time
-        began_s = now_s()
+        clock_s = asyncio.get_running_loop().time
+        began_s = clock_s()
         pause_s = 0.5
         while True:
             try:
                 result = await request()
             except StoreUnavailable as error:
                 if self._failing_since_s is None:
-                    self._failing_since_s = now_s()
-                if now_s() - min(began_s, self._failing_since_s) >= RETRY_TIMEOUT_S:
+                    self._failing_since_s = clock_s()
+                if clock_s() - min(began_s, self._failing_since_s) >= RETRY_TIMEOUT_S:
                     raise
-                if now_s() - self._notified_at_s >= RETRY_TIMEOUT_S:
-                    self._notified_at_s = now_s()
+                if clock_s() - self._notified_at_s >= RETRY_TIMEOUT_S:
+                    self._notified_at_s = clock_s()
                     self._notify_user(f"{error}; trying again for up to {RETRY_TIMEOUT_S:.0f} s")
             else:
                 self._failing_since_s = None

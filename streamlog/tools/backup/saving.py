@@ -34,9 +34,13 @@ from streamlog.tools.backup.repository import (
 from streamlog.tools.backup.verifying import find_missing_objects
 from streamlog.tools.concurrency import map_concurrently
 
-ROUNDS_MAX: Final = 12
-EXACT_ROUNDS: Final = 3
-"""After this many rounds, a stored queue that is deleted during the copy is saved as an empty one."""
+COPY_ATTEMPTS_MAX: Final = 12
+STRICT_COPY_ATTEMPTS: Final = 3
+"""The number of copy attempts in which a backup starts over if a broker queue is deleted meanwhile.
+
+Each attempt takes a newer snapshot of the cluster. In later attempts, a stored queue that is
+deleted during the copy is saved as an empty one.
+"""
 PARTITIONS_AT_ONCE: Final = 8
 PROGRESS_SAVE_INTERVAL_S: Final = 30.0
 """How often a long backup stores its progress, from which an interrupted one continues."""
@@ -71,14 +75,17 @@ class BackupSaver:
         self._progress = progress
         self._notify_user = note
         self._last_manifest: Manifest | None = None
-        """The backup that this object has made last, unless an attempt has failed since."""
+        """The manifest of the last backup that this saver made, or None if a later attempt has failed.
+
+        It is also None before the first backup.
+        """
         self._may_have_partial_manifest = True
 
     async def save(self, *, full: bool = False, interim: bool = False) -> SavedBackup:
         """Make a backup. With `full`, it shares no data with the earlier ones."""
         last_manifest = self._last_manifest
         self._last_manifest = None
-        backup_number, base = (
+        backup_number, manifest = (
             (last_manifest.number + 1, last_manifest)
             if last_manifest and not full
             else await self._find_base_manifest(full=full)
@@ -86,33 +93,33 @@ class BackupSaver:
         writer = BackupDataWriter(self._repository.store, backup_number, self._calls.environment)
         try:
             async with hold_queues(self._calls) as hold:
-                base = await self._copy_cluster(backup_number, base, writer, hold)
+                manifest = await self._copy_cluster(backup_number, manifest, writer, hold)
             await writer.flush()
         except Exception:
             await (
                 writer.discard_unreferenced()
             )  # Otherwise each attempt would leave less room for the next.
             raise
-        base.is_interim = interim
-        await self._repository.commit_manifest(base)
+        manifest.is_interim = interim
+        await self._repository.commit_manifest(manifest)
         if self._may_have_partial_manifest:
             await self._repository.store.delete(UNFINISHED)
-        self._last_manifest = base
+        self._last_manifest = manifest
         self._may_have_partial_manifest = False
-        return SavedBackup(base, writer.size_bytes)
+        return SavedBackup(manifest, writer.size_bytes)
 
     async def _copy_cluster(
-        self, number: int, base: Manifest, writer: BackupDataWriter, hold: QueueHold
+        self, backup_number: int, manifest: Manifest, writer: BackupDataWriter, hold: QueueHold
     ) -> Manifest:
         """Take a snapshot of the cluster, copy the partitions up to it, and return the manifest.
 
         If retention or compaction removes needed records meanwhile, continue with a newer snapshot.
         """
-        for round_index in range(ROUNDS_MAX):
+        for attempt_index in range(COPY_ATTEMPTS_MAX):
             self._progress.begin_phase("choosing a consistent moment")
             known_versions = {
                 source: state.version
-                for source, state in base.states.items()
+                for source, state in manifest.states.items()
                 # A state without counts is fetched again, to count it.
                 if not lacks_mqtt_counts(source, state)
             }
@@ -120,21 +127,21 @@ class BackupSaver:
                 self._excluded_topic_patterns, known_versions, hold.hold_id
             )
             hold.has_begun = CATALOG_SOURCE in cut.versions
-            base = await self._begin_manifest(cut, number, base, writer)
+            manifest = await self._begin_manifest(cut, backup_number, manifest, writer)
             hold.is_needed = any(
                 is_stored_queue_topic(saved_topic.topic)
                 or saved_topic.topic.name == MAILBOXES_TOPIC
-                for saved_topic in base.topics
+                for saved_topic in manifest.topics
             )
             if not (
-                overtaken_topics := await self._copy_partitions(
-                    base, writer, is_exact=round_index < EXACT_ROUNDS
+                topics_missing_records := await self._copy_partitions(
+                    manifest, writer, is_exact=attempt_index < STRICT_COPY_ATTEMPTS
                 )
             ):
-                return base
+                return manifest
         raise CommandFailed(
-            f"retention or compaction removed records of topic {overtaken_topics[0]} faster than they could"
-            f" be saved, {ROUNDS_MAX} times in a row; raise its retention, min.compaction.lag.ms or"
+            f"retention or compaction removed records of topic {topics_missing_records[0]} faster than they could"
+            f" be saved, {COPY_ATTEMPTS_MAX} times in a row; raise its retention, min.compaction.lag.ms or"
             " delete.retention.ms, or leave it out with --exclude"
         )
 
@@ -165,25 +172,27 @@ class BackupSaver:
         return backup_number, base_manifest
 
     async def _begin_manifest(
-        self, cut: Cut, number: int, base: Manifest, writer: BackupDataWriter
+        self, cut: Cut, backup_number: int, base_manifest: Manifest, writer: BackupDataWriter
     ) -> Manifest:
-        """Store the snapshot's state, and return a new manifest that reuses the data of `base`."""
-        if base.cluster_id not in ("", cut.cluster_id):
+        """Store the snapshot's state, and return a new manifest that reuses the data of `base_manifest`."""
+        if base_manifest.cluster_id not in ("", cut.cluster_id):
             raise CommandFailed(
-                f"{self._repository.location} has the backups of cluster {base.cluster_id}, and this is"
+                f"{self._repository.location} has the backups of cluster {base_manifest.cluster_id}, and this is"
                 f" cluster {cut.cluster_id}; give each cluster its own folder or prefix"
             )
         manifest = Manifest(
             format_version=FORMAT_VERSION,
-            number=number,
+            number=backup_number,
             cluster_id=cut.cluster_id,
             cut_id=cut.cut_id,
             taken_at_ms=cut.taken_at_ms,
-            erasures=base.erasures,
-            erasures_known_since=base.erasures_known_since,
+            erasures=base_manifest.erasures,
+            erasures_known_since=base_manifest.erasures_known_since,
         )
         for source, version in cut.versions.items():
-            state = SavedState(version=version) if source in cut.pages else base.states[source]
+            state = (
+                SavedState(version=version) if source in cut.pages else base_manifest.states[source]
+            )
             for page in () if source in ("topics", _ERASURES_SOURCE) else cut.pages.get(source, ()):
                 state.pages.extend([await writer.add_state(page)] if page else [])
             if source in cut.pages and is_hub_source(source):
@@ -192,12 +201,12 @@ class BackupSaver:
                 )
             manifest.states[source].CopyFrom(state)
         previous_topics_by_id = {
-            saved_topic.topic.topic_id: saved_topic for saved_topic in base.topics
+            saved_topic.topic.topic_id: saved_topic for saved_topic in base_manifest.topics
         }
         if _ERASURES_SOURCE in cut.pages and not await self._add_erasures(
-            cut, manifest, writer, rewrites_all=not base.states
+            cut, manifest, writer, rewrites_all=not base_manifest.states
         ):
-            manifest.erasures_known_since = number
+            manifest.erasures_known_since = backup_number
             previous_topics_by_id = {}
         topics = cut.state("topics").topics
         for pattern in self._excluded_topic_patterns:
@@ -223,7 +232,7 @@ class BackupSaver:
         """
         await writer.flush()
         saved_erasures: list[Erasure] = []
-        is_whole = True
+        has_all_earlier_erasures = True
         cluster_erasures = cut.state(_ERASURES_SOURCE).erasures
         for part in manifest.erasures:
             try:
@@ -232,7 +241,9 @@ class BackupSaver:
                 ).erasures
             except BackupDamaged as error:
                 self._notify_user(str(error))
-                is_whole = bool(cluster_erasures) and cluster_erasures[0].number == 1
+                has_all_earlier_erasures = (
+                    bool(cluster_erasures) and cluster_erasures[0].number == 1
+                )
                 rewrites_all = True
         # A forced recovery can make the cluster use a number twice.
         saved_keys = {(erasure.number, erasure.ordered_at_ms) for erasure in saved_erasures}
@@ -253,7 +264,7 @@ class BackupSaver:
                     State(erasures=erasures_to_write).SerializeToString(deterministic=True)
                 )
             )
-        return is_whole and is_contiguous
+        return has_all_earlier_erasures and is_contiguous
 
     async def _copy_partitions(
         self, manifest: Manifest, writer: BackupDataWriter, *, is_exact: bool
@@ -262,13 +273,15 @@ class BackupSaver:
 
         Return the topics that lost needed records meanwhile, and so need a newer snapshot.
         """
-        copies = [
-            copy
+        partition_backups = [
+            partition_backup
             for saved_topic in manifest.topics
             for partition_id, partition in enumerate(saved_topic.partitions)
-            if (copy := PartitionBackup(saved_topic.topic, partition_id, partition)).offsets_left
+            if (
+                partition_backup := PartitionBackup(saved_topic.topic, partition_id, partition)
+            ).offsets_left
         ]
-        self._progress.begin_phase("copying", sum(copy.offsets_left for copy in copies))
+        self._progress.begin_phase("copying", sum(copy.offsets_left for copy in partition_backups))
         deleted_topics: set[str] = set()
 
         async def run(copy: PartitionBackup) -> bool:
@@ -279,7 +292,9 @@ class BackupSaver:
                     deleted_topics.add(copy.topic.name)
                 return copy.topic.name in deleted_topics
 
-        copy_task = asyncio.create_task(map_concurrently(copies, run, PARTITIONS_AT_ONCE))
+        copy_task = asyncio.create_task(
+            map_concurrently(partition_backups, run, PARTITIONS_AT_ONCE)
+        )
         try:
             while not (await asyncio.wait([copy_task], timeout=PROGRESS_SAVE_INTERVAL_S))[0]:
                 partial_manifest = deepcopy(manifest)

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 VALUES_MAX: Final = 1_024
 VALUES_BYTES_MAX: Final = 16 * 1024 * 1024
-"""The limit on the total size of the distinct values, which are sent in rotation."""
+"""The limit on the total size of the random record values that a benchmark sends in rotation."""
 YIELD_EVERY_RECORDS: Final = 256
 RECORDS_AT_ONCE: Final = 10_000
 POLL_MS: Final = 200
@@ -42,8 +42,11 @@ def random_values(record_bytes: int) -> list[bytes]:
 
     They consist of hexadecimal digits, which zstd compresses to half, like typical application data.
     """
-    count = max(1, min(VALUES_MAX, VALUES_BYTES_MAX // record_bytes))
-    return [os.urandom((record_bytes + 1) // 2).hex().encode()[:record_bytes] for _ in range(count)]
+    value_count = max(1, min(VALUES_MAX, VALUES_BYTES_MAX // record_bytes))
+    return [
+        os.urandom((record_bytes + 1) // 2).hex().encode()[:record_bytes]
+        for _ in range(value_count)
+    ]
 
 
 async def produce_load(
@@ -115,7 +118,7 @@ class ArrivalTimes(NamedTuple):
     """The seconds from the start of a run until its first and its last records arrived."""
 
     first_s: float | None
-    """None if no record arrived."""
+    """The seconds from the start of the run until the first record arrived, or None if none did."""
     last_s: float
 
 
@@ -129,8 +132,8 @@ async def consume_load(
     loop = asyncio.get_running_loop()
     partitions = [(topic, partition_id) for partition_id in await consumer.partitions_for(topic)]
     end_offsets = await consumer.end_offsets(partitions)
-    first_s: float | None = None
-    last_s = 0.0
+    first_arrival_s: float | None = None
+    last_arrival_s = 0.0
     began_s = loop.time()
     consumer.assign(partitions, start="earliest")
     while limits.records is None or progress.records < limits.records:
@@ -150,6 +153,6 @@ async def consume_load(
                 [len(record.value or b"") + len(record.key or b"") for record in records]
             )
         if records_by_partition:
-            last_s = loop.time() - began_s
-            first_s = last_s if first_s is None else first_s
-    return ArrivalTimes(first_s, last_s)
+            last_arrival_s = loop.time() - began_s
+            first_arrival_s = last_arrival_s if first_arrival_s is None else first_arrival_s
+    return ArrivalTimes(first_arrival_s, last_arrival_s)

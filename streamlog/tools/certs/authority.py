@@ -90,12 +90,21 @@ def issue_certificate(
         node_id: The node that a peer certificate identifies.
         validity: The time until the certificate expires. A negative time gives an expired one.
     """
-    names = [_host_to_general_name(host) for host in hosts]
+    subject_alternative_names = [_host_to_general_name(host) for host in hosts]
     if node_id is not None:
-        names.append(x509.UniformResourceIdentifier(f"streamlog:node:{node_id}"))
+        subject_alternative_names.append(
+            x509.UniformResourceIdentifier(f"streamlog:node:{node_id}")
+        )
     key = new_key()
     return CertifiedKey(
-        sign_certificate(ca, _subject_name(common_name), key.public_key(), usages, names, validity),
+        sign_certificate(
+            ca,
+            _subject_name(common_name),
+            key.public_key(),
+            usages,
+            subject_alternative_names,
+            validity,
+        ),
         key,
     )
 
@@ -103,20 +112,22 @@ def issue_certificate(
 def sign_certificate(
     ca: CertifiedKey,
     subject: x509.Name,
-    key: CertificatePublicKeyTypes,
+    public_key: CertificatePublicKeyTypes,
     usages: Sequence[x509.ObjectIdentifier],
-    names: Sequence[x509.GeneralName],
+    subject_alternative_names: Sequence[x509.GeneralName],
     validity: timedelta,
 ) -> x509.Certificate:
     """Return a leaf certificate for an existing key."""
     builder = (
-        _certificate_builder(subject, key, validity, ca=False)
+        _certificate_builder(subject, public_key, validity, ca=False)
         .issuer_name(ca.certificate.subject)
         .add_extension(_authority_key_identifier(ca), critical=False)
         .add_extension(x509.ExtendedKeyUsage(usages), critical=False)
     )
-    if names:
-        builder = builder.add_extension(x509.SubjectAlternativeName(names), critical=False)
+    if subject_alternative_names:
+        builder = builder.add_extension(
+            x509.SubjectAlternativeName(subject_alternative_names), critical=False
+        )
     return builder.sign(ca.key, hashes.SHA256())
 
 
@@ -152,10 +163,10 @@ def _authority_key_identifier(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
 
 
 def _certificate_builder(
-    subject: x509.Name, key: CertificatePublicKeyTypes, validity: timedelta, *, ca: bool
+    subject: x509.Name, public_key: CertificatePublicKeyTypes, validity: timedelta, *, ca: bool
 ) -> x509.CertificateBuilder:
     now = datetime.now(UTC)
-    usage = x509.KeyUsage(
+    key_usage = x509.KeyUsage(
         digital_signature=not ca,
         key_cert_sign=ca,
         crl_sign=ca,
@@ -169,13 +180,13 @@ def _certificate_builder(
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
-        .public_key(key)
+        .public_key(public_key)
         .serial_number(x509.random_serial_number())
         .not_valid_before(min(now, now + validity) - BACKDATING)
         .not_valid_after(now + validity)
         .add_extension(x509.BasicConstraints(ca, path_length=0 if ca else None), critical=True)
-        .add_extension(usage, critical=True)
-        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key), critical=False)
+        .add_extension(key_usage, critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(public_key), critical=False)
     )
 
 

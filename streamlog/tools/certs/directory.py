@@ -59,29 +59,29 @@ CERTIFICATE_KINDS: Final = {
 
 def init(
     root: Path,
-    nodes: Mapping[int, Sequence[str]],
+    hosts_by_node_id: Mapping[int, Sequence[str]],
     clients: Iterable[str] = (),
     validity: timedelta = VALIDITY,
 ) -> list[Path]:
     """Create the CAs and the certificate folders of nodes and clients that `root` does not have yet.
 
-    `nodes` maps node ids to their host names. Return the new folders.
+    `hosts_by_node_id` maps node ids to their host names. Return the new folders.
     """
     with _lock_directory(root, create=True):
         existing_paths = list(root.iterdir())
-        for node, hosts in nodes.items():
-            _check_hosts_covered(root / f"node-{node}", hosts)
+        for node_id, hosts in hosts_by_node_id.items():
+            _check_hosts_covered(root / f"node-{node_id}", hosts)
         if not (root / "ca").exists():
             if any(root.glob("*.crt")) or _leaf_certificate_paths(root):
                 raise _no_cas_error(root)
             with _create_folder_atomically(root / "ca", 0o700) as folder:
-                for ca in CA_NAMES:
-                    _write_ca(folder / f"{ca}.pem", ca)
+                for ca_name in CA_NAMES:
+                    _write_ca(folder / f"{ca_name}.pem", ca_name)
         if not (root / "ca.crt").exists():
             write_atomically(root / "ca.crt", _trust_bundle(root, "ca"), PUBLIC_MODE)
-        for node, hosts in nodes.items():
+        for node_id, hosts in hosts_by_node_id.items():
             _create_node_or_client_folder(
-                root / f"node-{node}", f"streamlog node {node}", validity, hosts, node
+                root / f"node-{node_id}", f"streamlog node {node_id}", validity, hosts, node_id
             )
         for user in clients:
             _create_node_or_client_folder(root / f"client-{user}", user, validity)
@@ -105,25 +105,24 @@ def trust_new_cas(root: Path) -> list[Path]:
     with _lock_directory(root):
         if any(root.glob("ca/*.old.crt")):
             raise _rotation_order_error("the last rotation is not finished", "drop")
-        for ca in CA_NAMES:
-            if not (path := root / "ca" / f"{ca}.next.pem").exists():
-                _write_ca(path, ca)
+        for ca_name in CA_NAMES:
+            if not (path := root / "ca" / f"{ca_name}.next.pem").exists():
+                _write_ca(path, ca_name)
         return _write_trust_bundles(root)
 
 
 def reissue_by_new_cas(root: Path, validity: timedelta = VALIDITY) -> list[Path]:
-    """Run step 2 of a rotation: sign all leaf certificates with the new CAs, and return their
-    paths.
+    """Run step 2 of a CA rotation: sign all leaf certificates with the new CAs, and return their paths.
 
     They also get new keys, because a rotation is the way to revoke a leaked key.
     """
     with _lock_directory(root):
-        for path, ca in _trust_bundle_paths(root).items():
-            ca_certificates = set(_trusted_ca_certificates(root, ca))
+        for path, ca_name in _trust_bundle_paths(root).items():
+            ca_certificates = set(_trusted_ca_certificates(root, ca_name))
             if len(ca_certificates) < 2 or not ca_certificates <= set(read_certificates(path)):
                 raise _rotation_order_error(f"{path} does not have a new CA yet", "trust")
-        for ca in CA_NAMES:
-            current_ca_path = root / "ca" / f"{ca}.pem"
+        for ca_name in CA_NAMES:
+            current_ca_path = root / "ca" / f"{ca_name}.pem"
             if (next_ca_path := current_ca_path.with_suffix(".next.pem")).exists():
                 old_ca_pem = authority.pem_bundle(read_certificates(current_ca_path))
                 write_atomically(current_ca_path.with_suffix(".old.crt"), old_ca_pem, PUBLIC_MODE)
@@ -150,9 +149,9 @@ def drop_old_cas(root: Path) -> list[Path]:
         return _write_trust_bundles(root)
 
 
-def load_ca(root: Path, ca: str) -> CertifiedKey:
+def load_ca(root: Path, ca_name: str) -> CertifiedKey:
     """Read the key and certificate that currently sign for the CA "peer-ca" or "ca"."""
-    path = root / "ca" / f"{ca}.pem"
+    path = root / "ca" / f"{ca_name}.pem"
     certificate = read_certificates(path)[0]
     key = read_key(path)
     if (
@@ -182,7 +181,7 @@ def _check_hosts_covered(folder: Path, hosts: Sequence[str]) -> None:
 
 def _create_node_or_client_folder(
     target_folder: Path,
-    name: str,
+    common_name: str,
     validity: timedelta,
     hosts: Sequence[str] = (),
     node: int | None = None,
@@ -196,7 +195,7 @@ def _create_node_or_client_folder(
                 ca = _signing_ca(target_folder.parent, kind, validity)
                 node_id = node if stem == "peer" else None
                 certified_key = authority.issue_certificate(
-                    ca, name, kind.usages, hosts=hosts, node_id=node_id, validity=validity
+                    ca, common_name, kind.usages, hosts=hosts, node_id=node_id, validity=validity
                 )
                 write_key_and_certificate(folder / stem, certified_key)
                 write_atomically(
@@ -232,10 +231,10 @@ def _signing_ca(root: Path, kind: CertificateKind, validity: timedelta) -> Certi
     Raises CommandFailed if the CA expires before a new certificate with this `validity` would.
     """
     ca = load_ca(root, kind.ca)
-    end = ca.certificate.not_valid_after_utc
-    if datetime.now(UTC) + validity > end:
+    ca_expiry = ca.certificate.not_valid_after_utc
+    if datetime.now(UTC) + validity > ca_expiry:
         raise CommandFailed(
-            f"a certificate of {validity.days} days would outlive its CA ({end:%Y-%m-%d}); take"
+            f"a certificate of {validity.days} days would outlive its CA ({ca_expiry:%Y-%m-%d}); take"
             " fewer --days, or new CAs: 'streamlog certs renew --rotate-ca trust'"
         )
     return ca
@@ -251,20 +250,25 @@ def _leaf_certificate_paths(root: Path) -> list[Path]:
 
 def _trust_bundle_paths(root: Path) -> dict[Path, str]:
     """Return the path of each file of trusted CAs, mapped to the CA that it lists: "ca" or "peer-ca"."""
-    beside = [(leaf, CERTIFICATE_KINDS[leaf.stem].ca) for leaf in _leaf_certificate_paths(root)]
-    return {root / "ca.crt": "ca"} | {leaf.with_stem(ca): ca for leaf, ca in beside}
+    leaves_with_ca_names = [
+        (leaf_path, CERTIFICATE_KINDS[leaf_path.stem].ca)
+        for leaf_path in _leaf_certificate_paths(root)
+    ]
+    return {root / "ca.crt": "ca"} | {
+        leaf.with_stem(ca_name): ca_name for leaf, ca_name in leaves_with_ca_names
+    }
 
 
-def _trusted_ca_certificates(root: Path, ca: str) -> list[x509.Certificate]:
-    current_ca_path = root / "ca" / f"{ca}.pem"
+def _trusted_ca_certificates(root: Path, ca_name: str) -> list[x509.Certificate]:
+    current_ca_path = root / "ca" / f"{ca_name}.pem"
     other_ca_paths = filter(
         Path.exists, map(current_ca_path.with_suffix, (".next.pem", ".old.crt"))
     )
     return [read_certificates(path)[0] for path in (current_ca_path, *other_ca_paths)]
 
 
-def _trust_bundle(root: Path, ca: str) -> bytes:
-    return authority.pem_bundle(_trusted_ca_certificates(root, ca))
+def _trust_bundle(root: Path, ca_name: str) -> bytes:
+    return authority.pem_bundle(_trusted_ca_certificates(root, ca_name))
 
 
 def _write_trust_bundles(root: Path) -> list[Path]:
@@ -274,18 +278,18 @@ def _write_trust_bundles(root: Path) -> list[Path]:
     return list(contents)
 
 
-def _write_ca(path: Path, ca: str) -> None:
-    certified_key = authority.make_ca(CA_NAMES[ca])
+def _write_ca(path: Path, ca_name: str) -> None:
+    certified_key = authority.make_ca(CA_NAMES[ca_name])
     write_atomically(path, certified_key.certificate_pem + certified_key.key_pem, PRIVATE_MODE)
 
 
 @contextmanager
 def _create_folder_atomically(path: Path, mode: int) -> Iterator[Path]:
     """Yield a temporary folder, and rename it to `path` when the caller has filled it."""
-    with tempfile.TemporaryDirectory(prefix=".new-", dir=path.parent) as temporary:
-        yield Path(temporary)
-        Path(temporary).chmod(mode)
-        Path(temporary).rename(path)
+    with tempfile.TemporaryDirectory(prefix=".new-", dir=path.parent) as temporary_folder:
+        yield Path(temporary_folder)
+        Path(temporary_folder).chmod(mode)
+        Path(temporary_folder).rename(path)
 
 
 @contextmanager

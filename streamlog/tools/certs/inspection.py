@@ -76,31 +76,35 @@ def _certificate_row(
 
 
 def _validity_problems(certificate: x509.Certificate) -> Iterator[str]:
-    begin = certificate.not_valid_before_utc
-    end = certificate.not_valid_after_utc
+    valid_from = certificate.not_valid_before_utc
+    valid_until = certificate.not_valid_after_utc
     now = datetime.now(UTC)
-    if now > end:
+    if now > valid_until:
         yield "has expired"
-    elif now < begin:
+    elif now < valid_from:
         yield "is not valid yet; is the clock right?"
-    elif end - now < min(
-        timedelta(milliseconds=RENEW_BEFORE_MS), (end - begin) / RENEW_LIFETIME_DIVISOR
+    elif valid_until - now < min(
+        timedelta(milliseconds=RENEW_BEFORE_MS), (valid_until - valid_from) / RENEW_LIFETIME_DIVISOR
     ):
         yield "expires soon"
 
 
 def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[str]:
     kind = CERTIFICATE_KINDS.get(file.stem)
-    key = file if file.match("ca/*.pem") else file.with_suffix(".key")
+    key_path = file if file.match("ca/*.pem") else file.with_suffix(".key")
     try:
-        if kind or key.exists():
-            if read_key(key).public_key() != chain[0].public_key():
-                yield f"{key.name} is the key of another certificate"
-            if key.stat().st_mode & (stat.S_IROTH | stat.S_IWOTH):
-                yield f"its key is open to all users: chmod 600 {shlex.quote(str(key))}"
+        if kind or key_path.exists():
+            if read_key(key_path).public_key() != chain[0].public_key():
+                yield f"{key_path.name} is the key of another certificate"
+            if key_path.stat().st_mode & (stat.S_IROTH | stat.S_IWOTH):
+                yield f"its key is open to all users: chmod 600 {shlex.quote(str(key_path))}"
         if kind:
-            cas = read_certificates(file.with_name(f"{kind.ca}.crt"))
-            if not any(is_issued_by(link, ca) for link in chain for ca in cas):
+            ca_certificates = read_certificates(file.with_name(f"{kind.ca}.crt"))
+            if not any(
+                is_issued_by(chain_certificate, ca)
+                for chain_certificate in chain
+                for ca in ca_certificates
+            ):
                 yield f"no CA of {kind.ca}.crt has signed it"
     except CommandFailed as failure:
         yield failure.message
@@ -116,10 +120,10 @@ def _grpc_problem(file: Path, chain: list[x509.Certificate]) -> str:
     """Return why gRPC cannot use the certificate of a server, a client or a CA, or "" if it can."""
     if _is_authority(chain[0]):
         return find_ca_key_problem(chain[0])
-    cas = []
+    ca_certificates = []
     with suppress(CommandFailed):
-        cas = read_certificates(file.with_name("ca.crt"))
-    return find_chain_problem(chain, cas)
+        ca_certificates = read_certificates(file.with_name("ca.crt"))
+    return find_chain_problem(chain, ca_certificates)
 
 
 def _is_authority(certificate: x509.Certificate) -> bool:

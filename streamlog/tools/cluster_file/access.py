@@ -27,30 +27,32 @@ def access_steps(
     Deny ACLs are added first and deleted last. An interruption between two steps therefore never leaves
     an allow ACL without the deny ACL that limits it.
     """
-    quotas = {entry.user: entry for entry in current_layout.access if isinstance(entry, Quota)}
+    current_quotas_by_user = {
+        entry.user: entry for entry in current_layout.access if isinstance(entry, Quota)
+    }
     changes: dict[Acl | Quota, LayoutChange] = {}
     for entry in sorted(desired_layout.access, key=_is_denial, reverse=True):
         if entry in current_layout.access:
             continue
-        line = desired_layout.access[entry]
+        line_number = desired_layout.access[entry]
         obstacle = _unknown_user_problem(entry, current_layout.users)
         if isinstance(entry, Acl):
             changes[entry] = LayoutChange(
                 "create",
                 "acl",
                 str(entry),
-                line,
+                line_number,
                 warnings=list(acl_warnings(entry)),
                 obstacle=obstacle,
             )
         else:
-            current_quota = quotas.get(entry.user)
+            current_quota = current_quotas_by_user.get(entry.user)
             rate_changes = list(_quota_rate_differences(current_quota, entry))
             changes[entry] = LayoutChange(
                 "alter" if current_quota else "create",
                 "quota",
                 entry.user,
-                line,
+                line_number,
                 rate_changes,
                 obstacle=obstacle,
             )
@@ -63,13 +65,15 @@ def access_steps(
     entries = list(changes)
     for start in range(0, len(entries), ENTRIES_PER_CALL):
         step_entries = entries[start : start + ENTRIES_PER_CALL]
-        call = partial(
+        alter_access = partial(
             admin.alter_access,
             put=[entry for entry in step_entries if entry in desired_layout.access],
             remove=[entry for entry in step_entries if entry not in desired_layout.access],
         )
         yield PlanStep(
-            [changes[entry] for entry in step_entries], call, partial(call, validate_only=True)
+            [changes[entry] for entry in step_entries],
+            alter_access,
+            partial(alter_access, validate_only=True),
         )
 
 

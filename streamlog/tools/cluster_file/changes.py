@@ -40,7 +40,10 @@ class LayoutChange:
     """The ways in which the change can lose records or messages."""
     warnings: Sequence[str] = ()
     obstacle: str = ""
-    """Why the change cannot be made, or "". An impossible change still counts as drift from the file."""
+    """Why the change cannot be made, or "" if it can.
+
+    An impossible change still counts as a difference between the cluster and the file.
+    """
 
     def __str__(self) -> str:
         return f"{self.action} {self.kind} {self.name}"
@@ -53,8 +56,9 @@ class PlanStep:
     changes: Sequence[LayoutChange]
     apply: Callable[[], Awaitable[object]]
     validate: Callable[[], Awaitable[object]] | None = None
-    """Asks the cluster whether it would accept the call. Topics and queues have no such request
-    for their deletion.
+    """A dry run that asks the cluster whether it would accept this step's admin call.
+
+    It is None for the deletion of a topic or a queue, which has no dry run.
     """
 
     def __str__(self) -> str:

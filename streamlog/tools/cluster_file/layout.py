@@ -30,7 +30,7 @@ MANAGED_PREFIXES: Final = tuple(MANAGERS_BY_PREFIX)
 DECLARABLE_TOPIC_SETTINGS: Final = {
     key: each for key, each in TOPIC_SETTINGS.items() if key not in (*RESTORE_SETTINGS, PURPOSE)
 }
-"""The topic settings that a file manages."""
+"""The topic settings that may appear in a cluster file for `streamlog apply`."""
 CALLS_AT_ONCE: Final = 4
 """The limit on concurrent calls. It is low, so that calls do not time out under a small quota."""
 
@@ -81,7 +81,7 @@ class ClusterLayout:
     topics: dict[str, TopicLayout] = field(default_factory=dict)
     queues: dict[str, QueueLayout] = field(default_factory=dict)
     access: dict[Acl | Quota, int] = field(default_factory=dict)
-    """The ACLs and quotas, each with its line."""
+    """Maps each ACL and quota to its line number in the cluster file, or to 0 if read from a cluster."""
     users: set[str] = field(default_factory=set)
     """The users of a cluster, which ACLs and quotas may name."""
 

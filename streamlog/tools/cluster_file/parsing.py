@@ -58,12 +58,15 @@ from streamlog.tools.cluster_file.yaml_values import (
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 CONDITION_LISTS: Final = ("all_of", "any_of", "none_of")
-_RESOURCES: Final = {each.name.lower(): each for each in ResourceType}
-_KAFKAS_UNLIMITED: Final = str(2**63 - 1)
+_RESOURCE_TYPES_BY_FIELD_NAME: Final = {each.name.lower(): each for each in ResourceType}
+_KAFKA_UNLIMITED_VALUE_TEXT: Final = str(2**63 - 1)
 
 
 def parse_layout(text: str) -> ClusterLayout:
-    """Return the layout that a file describes. Raises InvalidFile for its first mistake."""
+    """Parse a cluster file into the topics, queues, ACLs and quotas that it describes.
+
+    Raises InvalidClusterFile for the file's first mistake.
+    """
     fields = read_yaml(text).fields(*SECTIONS)
     # A heading alone may be the end of a truncated file, so it must not mean "delete them all".
     layout = ClusterLayout([name for name, value in fields.items() if not value.is_null])
@@ -88,7 +91,7 @@ def parse_layout(text: str) -> ClusterLayout:
 
 @contextmanager
 def _errors_at_line_of(value: YamlValue) -> Iterator[None]:
-    """Turn a validation error in the block into an InvalidFile with the value's line number."""
+    """Turn a validation error in the block into an InvalidClusterFile with the value's line number."""
     try:
         yield
     except StreamlogError as error:
@@ -157,7 +160,7 @@ def _parse_binding(value: YamlValue) -> Binding:
 
 def _parse_header_condition(value: YamlValue) -> HeaderCondition:
     fields = value.fields("equals", "prefix", "least", "most", required=["header"])
-    tests: dict[str, Any] = {
+    comparisons: dict[str, Any] = {
         name: _parse_numeric_bound(field_value)
         if name in {"least", "most"}
         else _parse_bytes(field_value)
@@ -165,7 +168,7 @@ def _parse_header_condition(value: YamlValue) -> HeaderCondition:
         if name != "header"
     }
     with _errors_at_line_of(value):
-        return HeaderCondition(fields["header"].text(), **tests)
+        return HeaderCondition(fields["header"].text(), **comparisons)
 
 
 def _parse_numeric_bound(value: YamlValue) -> float:
@@ -186,10 +189,12 @@ def _parse_bytes(value: YamlValue) -> bytes:
 
 
 def _parse_acls(value: YamlValue) -> Iterator[Acl]:
-    fields = value.fields("allow", "deny", *_RESOURCES, "prefix", required=["principal"])
-    verb = _require_exactly_one_field(value, "allow", "deny")
-    resource = _require_exactly_one_field(value, *_RESOURCES)
-    resource_type = _RESOURCES[resource]
+    fields = value.fields(
+        "allow", "deny", *_RESOURCE_TYPES_BY_FIELD_NAME, "prefix", required=["principal"]
+    )
+    effect = _require_exactly_one_field(value, "allow", "deny")
+    resource = _require_exactly_one_field(value, *_RESOURCE_TYPES_BY_FIELD_NAME)
+    resource_type = _RESOURCE_TYPES_BY_FIELD_NAME[resource]
     principal = normalize_principal(fields["principal"].text())
     if resource_type is ResourceType.CLUSTER and not _parse_flag(fields[resource]):
         raise fields[resource].refusal("true, or name another resource")
@@ -201,18 +206,18 @@ def _parse_acls(value: YamlValue) -> Iterator[Acl]:
     allowed_description = (
         f"operations of {resource_type.with_article}, in a list: [{', '.join(operations)}]"
     )
-    if not (words := fields[verb].elements()):
-        raise fields[verb].refusal(f"one or more {allowed_description}")
-    for word in words:
-        if (operation := operations.get(word.text().lower().replace("-", "_"))) is None:
-            raise word.refusal(allowed_description)
+    if not (operation_values := fields[effect].elements()):
+        raise fields[effect].refusal(f"one or more {allowed_description}")
+    for operation_value in operation_values:
+        if (operation := operations.get(operation_value.text().lower().replace("-", "_"))) is None:
+            raise operation_value.refusal(allowed_description)
         acl = Acl(
             principal,
             operation,
             resource_type,
             name,
             _parse_flag(fields.get("prefix")),
-            verb == "deny",
+            effect == "deny",
         )
         with _errors_at_line_of(value):
             check_entry(acl)
@@ -241,19 +246,22 @@ def _parse_quota(user: str, value: YamlValue) -> Quota:
 
 
 def _parse_settings(
-    value: YamlValue, definitions: Mapping[str, Setting[Any]], of_what: str
+    value: YamlValue, definitions: Mapping[str, Setting[Any]], owner_description: str
 ) -> dict[str, str]:
     settings = {}
     for key, setting_value in value.mapping().items():
         with _errors_at_line_of(setting_value):
             if (setting := definitions.get(key)) is None:
-                raise unknown_key_error(key, definitions, of_what)
+                raise unknown_key_error(key, definitions, owner_description)
             text = (
                 setting_value.number_text()
                 if isinstance(setting, IntegerSetting)
                 else setting_value.text()
             )
-            if text == _KAFKAS_UNLIMITED and getattr(setting, "unlimited", None) is not None:
+            if (
+                text == _KAFKA_UNLIMITED_VALUE_TEXT
+                and getattr(setting, "unlimited", None) is not None
+            ):
                 text = "unlimited"
             settings[key] = setting.format(setting.parse(text))
     return settings

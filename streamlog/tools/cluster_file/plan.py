@@ -38,21 +38,21 @@ class LayoutPlan:
 
 
 async def make_plan(
-    admin: Admin, desired_layout: ClusterLayout, prune: Collection[str]
+    admin: Admin, desired_layout: ClusterLayout, sections_to_prune: Collection[str]
 ) -> LayoutPlan:
     """Compare the cluster with the file's layout, and return the steps that make the cluster match.
 
-    Anything that the file does not list is deleted only if its section, such as "topics", is in `prune`.
+    Anything that the file does not list is deleted only if its section, such as "topics", is in `sections_to_prune`.
     """
     sections = set(desired_layout.sections)
-    if desired_layout.queues or "topics" in prune:
+    if desired_layout.queues or "topics" in sections_to_prune:
         sections |= {"topics", "queues"}
     current_layout = await read_layout(admin, sections, settings_of=desired_layout.topics)
     steps = _topic_and_queue_steps(admin, current_layout, desired_layout)
 
     unlisted_queues = _names_not_in_file(current_layout.queues, desired_layout.queues)
     remaining_queues = current_layout.queues | desired_layout.queues
-    for name in unlisted_queues if "queues" in prune else ():
+    for name in unlisted_queues if "queues" in sections_to_prune else ():
         del remaining_queues[name]
         change = LayoutChange(
             "delete", "queue", name, losses=["its unfinished messages will be dropped"]
@@ -63,13 +63,15 @@ async def make_plan(
     unlisted_topics = _names_not_in_file(
         current_layout.topics, {*desired_layout.topics, *topics_in_use}
     )
-    for name in unlisted_topics if "topics" in prune else ():
+    for name in unlisted_topics if "topics" in sections_to_prune else ():
         change = LayoutChange("delete", "topic", name, losses=["all its records will be deleted"])
         steps.append(PlanStep([change], partial(admin.delete_topic, name)))
 
     desired_keys = {entry.key for entry in desired_layout.access}
     unlisted_entries = [entry for entry in current_layout.access if entry.key not in desired_keys]
-    removed_entries = [entry for entry in unlisted_entries if section_of(entry) in prune]
+    removed_entries = [
+        entry for entry in unlisted_entries if section_of(entry) in sections_to_prune
+    ]
     steps += access_steps(admin, current_layout, desired_layout, removed_entries)
 
     unlisted_by_section = {
@@ -80,7 +82,7 @@ async def make_plan(
     }
     for entry in unlisted_entries:
         unlisted_by_section[section_of(entry)].append(entry.key)
-    unpruned_sections = (name for name in desired_layout.sections if name not in prune)
+    unpruned_sections = (name for name in desired_layout.sections if name not in sections_to_prune)
     return LayoutPlan(
         steps,
         {

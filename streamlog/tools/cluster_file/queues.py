@@ -45,9 +45,11 @@ def queue_step(
     old_labels = current_queue.labels if current_queue else {}
     labels = _keep_redacted_labels(desired_queue.labels, old_labels)
     new_labels = {key: text for key, text in labels.items() if old_labels.get(key) != text}
-    is_rebound = current_queue is None or set(current_queue.bindings) != set(desired_queue.bindings)
+    has_new_bindings = current_queue is None or set(current_queue.bindings) != set(
+        desired_queue.bindings
+    )
     differences = []
-    if is_rebound:
+    if has_new_bindings:
         old_bindings, new_bindings = (
             queue and list(map(binding_fields, queue.bindings))
             for queue in (current_queue, desired_queue)
@@ -78,7 +80,7 @@ def queue_step(
     alter = partial(
         admin.alter_queue,
         name,
-        bindings=desired_queue.bindings if is_rebound else (),
+        bindings=desired_queue.bindings if has_new_bindings else (),
         settings=desired_queue.settings,
         reset=sorted(current_queue.settings.keys() - desired_queue.settings.keys()),
         labels=new_labels,

@@ -24,7 +24,7 @@ def topic_steps(
     if current_topic is None:
         yield _creation_step(admin, name, desired_topic)
         return
-    alter = partial(LayoutChange, "alter", "topic", name, desired_topic.line)
+    make_alteration = partial(LayoutChange, "alter", "topic", name, desired_topic.line)
     if differences := setting_differences(
         TOPIC_SETTINGS, current_topic.settings, desired_topic.settings
     ):
@@ -34,7 +34,7 @@ def topic_steps(
         old_config, new_config = (
             TopicConfig.from_stored(topic.settings) for topic in (current_topic, desired_topic)
         )
-        change = alter(
+        change = make_alteration(
             differences,
             list(_possible_record_losses(old_config, new_config)),
             _missing_unit_warnings(differences),
@@ -52,23 +52,28 @@ def topic_steps(
         difference = FieldChange(
             "replication_factor", current_topic.replication_factor, replica_count
         )
-        change = alter([difference], warnings=[warning])
+        change = make_alteration([difference], warnings=[warning])
         yield _step_with_dry_run(change, partial(admin.set_replication_factor, name, replica_count))
     if (partition_count := desired_topic.partitions) not in (0, current_topic.partitions):
         differences = [FieldChange("partitions", current_topic.partitions, partition_count)]
         if partition_count > current_topic.partitions:
             warning = "keys will map to other partitions, and partitions cannot be removed again"
-            change = alter(differences, warnings=[warning])
+            change = make_alteration(differences, warnings=[warning])
         else:
             obstacle = f"partitions is {partition_count}, but it has {current_topic.partitions}, and none can be removed"
-            change = alter(differences, obstacle=obstacle)
+            change = make_alteration(differences, obstacle=obstacle)
         yield _step_with_dry_run(change, partial(admin.add_partitions, name, partition_count))
 
 
 def _creation_step(admin: Admin, name: str, topic: TopicLayout) -> PlanStep:
-    numbers = {"partitions": topic.partitions, "replication_factor": topic.replication_factor}
-    fields = [FieldChange(key, None, number) for key, number in numbers.items() if number]
-    fields += setting_differences(TOPIC_SETTINGS, None, topic.settings)
+    counts_by_field = {
+        "partitions": topic.partitions,
+        "replication_factor": topic.replication_factor,
+    }
+    field_changes = [
+        FieldChange(key, None, number) for key, number in counts_by_field.items() if number
+    ]
+    field_changes += setting_differences(TOPIC_SETTINGS, None, topic.settings)
     create = partial(
         admin.create_topic,
         name,
@@ -76,16 +81,20 @@ def _creation_step(admin: Admin, name: str, topic: TopicLayout) -> PlanStep:
         replication_factor=topic.replication_factor,
         config=topic.settings,
     )
-    warnings = _missing_unit_warnings(fields)
+    warnings = _missing_unit_warnings(field_changes)
     if name.endswith(".dlq") and "retention.ms" not in topic.settings:
-        age = format_quantity(TopicConfig().retention_ms, "ms")
-        warnings.append(f"dead letters expire after {age}; retention.ms: unlimited keeps them")
-    change = LayoutChange("create", "topic", name, topic.line, fields, warnings=warnings)
+        retention_text = format_quantity(TopicConfig().retention_ms, "ms")
+        warnings.append(
+            f"dead letters expire after {retention_text}; retention.ms: unlimited keeps them"
+        )
+    change = LayoutChange("create", "topic", name, topic.line, field_changes, warnings=warnings)
     return _step_with_dry_run(change, create)
 
 
-def _step_with_dry_run(change: LayoutChange, call: Callable[..., Awaitable[object]]) -> PlanStep:
-    return PlanStep([change], call, partial(call, validate_only=True))
+def _step_with_dry_run(
+    change: LayoutChange, admin_call: Callable[..., Awaitable[object]]
+) -> PlanStep:
+    return PlanStep([change], admin_call, partial(admin_call, validate_only=True))
 
 
 def _possible_record_losses(old_config: TopicConfig, new_config: TopicConfig) -> Iterator[str]:

@@ -68,14 +68,14 @@ def _layout_document(layout: ClusterLayout, *, units: bool) -> dict[str, Any]:
             if not name_and_layout[0].startswith(MANAGED_PREFIXES)
         )
 
-    access = sorted(layout.access, key=lambda entry: entry.key)
+    access_entries = sorted(layout.access, key=lambda entry: entry.key)
     sections = {
         "topics": {name: _topic_fields(topic, units=units) for name, topic in own(layout.topics)},
         "queues": {name: _queue_fields(queue, units=units) for name, queue in own(layout.queues)},
-        "acls": _acl_entries([entry for entry in access if isinstance(entry, Acl)]),
+        "acls": _acl_entries([entry for entry in access_entries if isinstance(entry, Acl)]),
         "quotas": {
             entry.user: _quota_fields(entry, units=units)
-            for entry in access
+            for entry in access_entries
             if isinstance(entry, Quota)
         },
     }
@@ -106,8 +106,10 @@ def _queue_fields(queue: QueueLayout, *, units: bool) -> dict[str, Any]:
 
 def binding_fields(binding: Binding) -> str | dict[str, Any]:
     """Return a binding's entry in the file, which is its topic's name if it has no filter."""
-    lists = {name: list(map(_condition_fields, getattr(binding, name))) for name in CONDITION_LISTS}
-    filters = _non_empty_fields(key=binding.key, **lists)
+    conditions_by_list_name = {
+        name: list(map(_condition_fields, getattr(binding, name))) for name in CONDITION_LISTS
+    }
+    filters = _non_empty_fields(key=binding.key, **conditions_by_list_name)
     return {"topic": binding.topic, **filters} if filters else binding.topic
 
 

@@ -39,7 +39,10 @@ _SYNTAX_ERROR_HINTS: Final = (
     (r"\u00a0", "replace the no-break spaces with ordinary ones"),
     (r"(^|[\s\[])\*(?!\w)", "put * in quotes, as in '*'"),
 )
-"""Patterns for the line that the parser refused and the one before it, each with its advice."""
+"""Pairs of a pattern for a common YAML mistake, and the advice to add to the syntax error.
+
+Each pattern is searched in the line that the parser refused, and in the line before it.
+"""
 
 
 class InvalidClusterFile(Exception):
@@ -53,7 +56,7 @@ class InvalidClusterFile(Exception):
 class YamlValue:
     """A parsed YAML scalar, list or mapping, with its line number.
 
-    A method that expects one of these kinds raises InvalidFile if the value is of another.
+    A method that expects one of these kinds raises InvalidClusterFile if the value is of another.
     """
 
     line: int
@@ -63,7 +66,10 @@ class YamlValue:
     is_null: bool = False
 
     def refusal(self, allowed_description: str) -> InvalidClusterFile:
-        """Return an InvalidFile error that quotes this value, and asks for the `allowed_description` kind instead."""
+        """Return an InvalidClusterFile error that quotes this value, and says what to give instead.
+
+        `allowed_description` describes the values that are allowed, such as "a single value".
+        """
         if isinstance(self.content, str):
             value_description = (
                 repr(redact_and_truncate(self.content, 100)) if self.content else "empty"
@@ -105,7 +111,7 @@ class YamlValue:
         raise self.refusal("a mapping, with one 'name: value' per line")
 
     def fields(self, *optional_names: str, required: Sequence[str] = ()) -> dict[str, YamlValue]:
-        """Return a mapping's entries. Raises InvalidFile for an unknown or a missing key."""
+        """Return a YAML mapping's entries. Raises InvalidClusterFile for an unknown or a missing key."""
         entries = self.mapping()
         names = (*required, *optional_names)
         for key, value in entries.items():
@@ -130,7 +136,7 @@ MISSING: Final = YamlValue(1, "", is_null=True)
 
 
 def read_yaml(text: str) -> YamlValue:
-    """Parse a text that contains at most one YAML document. Raises InvalidFile."""
+    """Parse a text that contains at most one YAML document. Raises InvalidClusterFile."""
     if re.match(r'\s*\{\s*"', text):
         text = _JSON_ESCAPE.sub(
             lambda match: json.loads(f'"{match[0]}"') if match[1] else match[0], text
@@ -167,8 +173,9 @@ class _YamlValueBuilder:
         self._events = events
         self._expanded_character_count = 0
         self._anchors: dict[str, tuple[YamlValue, int]] = {}
-        """Each anchor's value and expanded size. A value gets here only when it is complete, so it
-        cannot contain itself.
+        """Maps each YAML anchor to its value, and to the value's size with all aliases written out.
+
+        A value is added only when it is complete, so it cannot contain itself.
         """
 
     def read_document(self) -> YamlValue:
@@ -220,8 +227,8 @@ class _YamlValueBuilder:
         while not isinstance(event := next(self._events), yaml.CollectionEndEvent):
             yield self._read_value(event, depth + 1)
 
-    def _count_against_size_limit(self, line: int, characters: int) -> None:
-        self._expanded_character_count += characters
+    def _count_against_size_limit(self, line: int, character_count: int) -> None:
+        self._expanded_character_count += character_count
         if self._expanded_character_count > EXPANDED_CHARACTERS_MAX:
             limit = f"{EXPANDED_CHARACTERS_MAX >> 20} MiB"
             raise InvalidClusterFile(

@@ -1,4 +1,4 @@
-"""Takes each request through the guard and the login to its page, and renders errors."""
+"""Handles the web console's HTTP requests: cross-site checks, logins, routing and error pages."""
 
 from __future__ import annotations
 
@@ -140,16 +140,16 @@ class Console:
             advice = "unknown host name; start the console with --allow-host NAME\n"
             return PlainTextResponse(advice, 421, SECURITY_HEADERS)
         try:
-            prefix = self.proxy.prefix_of(request)
+            path_prefix = self.proxy.prefix_of(request)
         except ValueError as error:
             return PlainTextResponse(f"{error}\n", 400, SECURITY_HEADERS)
-        path = without_prefix(f"/{request.path_params['path']}", prefix)
-        if file := _STATIC_FILE.fullmatch(path):
-            return await self._static_files.get_response(file[1], request.scope)
-        return await self._handle_page_request(request, prefix, path)
+        path = without_prefix(f"/{request.path_params['path']}", path_prefix)
+        if static_file_match := _STATIC_FILE.fullmatch(path):
+            return await self._static_files.get_response(static_file_match[1], request.scope)
+        return await self._handle_page_request(request, path_prefix, path)
 
-    async def _handle_page_request(self, request: Request, prefix: str, path: str) -> Response:
-        request_cookie = request.cookies.get(self._cookie_name(prefix), "")
+    async def _handle_page_request(self, request: Request, path_prefix: str, path: str) -> Response:
+        request_cookie = request.cookies.get(self._cookie_name(path_prefix), "")
         cookie = request_cookie or new_cookie()
         session = await self._sessions.of(cookie)
         query = RequestFields(request.query_params)
@@ -161,7 +161,7 @@ class Console:
         }
         caller = Requester(session.account or self.proxy.visitor_address(request), request_cookie)
         page_request = PageVisit(
-            path, query, session, template_context, caller, self._record_read_limiter, prefix
+            path, query, session, template_context, caller, self._record_read_limiter, path_prefix
         )
         try:
             async with self._request_limiter.acquire(caller):
@@ -176,7 +176,7 @@ class Console:
             )
             response.status_code = status
         if not request_cookie:
-            self._set_cookie(request, response, prefix, cookie)
+            self._set_cookie(request, response, path_prefix, cookie)
         response.headers.update(SECURITY_HEADERS)
         return response
 
@@ -282,8 +282,8 @@ async def _run_form_action(page: PageHandlers, page_request: PageVisit) -> Respo
 async def _read_form(request: Request) -> RequestFields:
     body = bytearray()
     try:
-        async for part in request.stream():
-            body += part
+        async for body_chunk in request.stream():
+            body += body_chunk
             if len(body) > FORM_BYTES_MAX:
                 raise RequestRefused(413, f"a form may have at most {FORM_BYTES_MAX >> 20} MiB")
     except ClientDisconnect:

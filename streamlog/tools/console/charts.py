@@ -12,7 +12,7 @@ from streamlog.model.text import format_size
 from streamlog.tools.console.rendering import compact_number_text, seconds_text
 
 STEP_MS: Final = 10_000
-"""The interval between the points that nodes record."""
+"""The interval between two samples of a metric that the nodes record, and so between chart points."""
 SPAN_MS_MIN: Final = 120_000
 WIDTH = 1_000
 HEIGHT = 100
@@ -56,7 +56,7 @@ class ChartLine:
     area: str
     now: float | None
     values: list[str]
-    """The formatted value at each step of the chart."""
+    """The series' formatted value at each sample time of the chart, or a dash where it has no point."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,37 +87,47 @@ def latest_value(points: Points) -> float | None:
     return next(reversed(points.values()), None)
 
 
-def build_chart(series: Mapping[str, Points], scale: ChartScale) -> Chart | None:
+def build_chart(points_by_label: Mapping[str, Points], scale: ChartScale) -> Chart | None:
     """Build a chart with one line for each labelled time series. Return None if there are no points."""
-    times = [at_ms for points in series.values() for at_ms in points]
-    if not times:
+    times_ms = [at_ms for points in points_by_label.values() for at_ms in points]
+    if not times_ms:
         return None
-    end_ms = max(times)
-    steps = range(min(*times, end_ms - SPAN_MS_MIN), end_ms + 1, STEP_MS)
+    end_ms = max(times_ms)
+    sample_times_ms = range(min(*times_ms, end_ms - SPAN_MS_MIN), end_ms + 1, STEP_MS)
     axis_max = scale.axis_top_for(
-        max(value for points in series.values() for value in points.values())
+        max(value for points in points_by_label.values() for value in points.values())
     )
     lines = [
-        _build_line(label, points, steps, axis_max, scale.form) for label, points in series.items()
+        _build_line(label, points, sample_times_ms, axis_max, scale.form)
+        for label, points in points_by_label.items()
     ]
-    return Chart(lines, steps.start, end_ms, axis_max, scale.form)
+    return Chart(lines, sample_times_ms.start, end_ms, axis_max, scale.form)
 
 
 def _build_line(
-    label: str, points: Points, steps: range, axis_max: float, format_value: Callable[[float], str]
+    label: str,
+    points: Points,
+    sample_times_ms: range,
+    axis_max: float,
+    format_value: Callable[[float], str],
 ) -> ChartLine:
-    runs: list[list[tuple[float, float]]] = []
-    for index, at_ms in enumerate(steps):
+    line_segments: list[list[tuple[float, float]]] = []
+    for index, at_ms in enumerate(sample_times_ms):
         if at_ms in points:
             if at_ms - STEP_MS not in points:
-                runs.append([])
-            runs[-1].append(
-                (WIDTH * index / (len(steps) - 1), HEIGHT * (1 - points[at_ms] / axis_max))
+                line_segments.append([])
+            line_segments[-1].append(
+                (
+                    WIDTH * index / (len(sample_times_ms) - 1),
+                    HEIGHT * (1 - points[at_ms] / axis_max),
+                )
             )
     paths = [
-        "M" + " ".join(f"{point_x:.0f},{point_y:.1f}" for point_x, point_y in run) + "h0"
-        for run in runs
+        "M" + " ".join(f"{point_x:.0f},{point_y:.1f}" for point_x, point_y in line_segment) + "h0"
+        for line_segment in line_segments
     ]
-    areas = (f"{path}V{HEIGHT}H{run[0][0]:.0f}Z" for path, run in zip(paths, runs, strict=True))
-    values = [format_value(points[at_ms]) if at_ms in points else "–" for at_ms in steps]
+    areas = (
+        f"{path}V{HEIGHT}H{run[0][0]:.0f}Z" for path, run in zip(paths, line_segments, strict=True)
+    )
+    values = [format_value(points[at_ms]) if at_ms in points else "–" for at_ms in sample_times_ms]
     return ChartLine(label, "".join(paths), "".join(areas), latest_value(points), values)

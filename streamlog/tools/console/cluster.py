@@ -35,7 +35,7 @@ class StorageTotals:
     size_bytes: int = 0
     offsets: int = 0
     is_exact: bool = True
-    """Whether `offsets` is the number of records, and not only an upper bound."""
+    """Whether the record count in `offsets` is exact, and not only an upper bound."""
     replicas: int = 0
     leaders: int = 0
     remote_bytes: int = 0
@@ -88,7 +88,10 @@ def traffic_charts(history: Sequence[Series]) -> dict[str, Chart | None]:
     """Return the charts of records and bytes per second, by title."""
     return {
         f"{unit.capitalize()} per second": build_chart(
-            {way.capitalize(): combine_series(history, f"{unit}_{way}") for way in ("in", "out")},
+            {
+                direction.capitalize(): combine_series(history, f"{unit}_{direction}")
+                for direction in ("in", "out")
+            },
             scale,
         )
         for unit, scale in (("records", COUNT_SCALE), ("bytes", BYTES_SCALE))
@@ -131,13 +134,13 @@ async def _collect_lags(admin: Admin) -> dict[str, ConsumerGroupLag]:
             with suppress(ClientError):
                 group = await admin.describe_group(summary.name)
                 topics = tuple(dict.fromkeys(partition.topic for partition in group.partitions))
-                state = group_badge(group, current_stall(group))
+                badge = group_badge(group, current_stall(group))
                 lags[summary.name] = ConsumerGroupLag(
                     summary.name,
                     group.lag_records,
                     group.lag_seconds,
                     topics,
-                    state,
+                    badge,
                     group.lag_is_upper_bound,
                 )
 

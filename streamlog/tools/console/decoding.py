@@ -21,9 +21,12 @@ from streamlog.schemas.header import HEADER_BYTES
 from streamlog.tools.console.values import preview
 
 DECODED_BYTES_MAX: Final = 256 * 1_024
-"""Larger keys and values are shown as they are stored."""
+"""The size limit for a key or value that the console decodes. Larger ones are shown as raw bytes."""
 TEXT_CHARACTERS_MAX: Final = 1 << 20
-"""The decoded text is cut here. Long field names can make it far larger than its payload."""
+"""The length at which a decoded key or value is cut off.
+
+Long field names can make the JSON text far larger than its payload.
+"""
 TIME_SLICE_S: Final = 0.02
 _ENCODER: Final = json.JSONEncoder(ensure_ascii=False)
 
@@ -88,9 +91,9 @@ class RecordDecoder:
     async def each(
         self, records: Sequence[StoredT], work: Callable[[StoredT], ResultT]
     ) -> list[ResultT]:
-        """Fetch the records' schemas, and return the result of `work` for each record.
+        """Fetch the schemas that the records use, then call `work` on each record and return the results.
 
-        `work` may call `content` and `contains` for the record's key and value.
+        `work` may use this decoder's methods `content` and `contains` on the record's key and value.
         """
         schema_framed_values = [
             data
@@ -126,14 +129,17 @@ class RecordDecoder:
         )
         return decoded_record
 
-    def contains(self, data: bytes | None, part: bytes) -> bool:
-        """Return whether the stored bytes or the decoded text contain `part`."""
-        if part in (data or b""):
+    def contains(self, data: bytes | None, substring: bytes) -> bool:
+        """Return whether the stored bytes or the decoded text contain `substring`."""
+        if substring in (data or b""):
             return True
-        return bool(data and not data[0] and part in (self.content(data).decoded or b""))
+        return bool(data and not data[0] and substring in (self.content(data).decoded or b""))
 
     def content(self, data: bytes | None) -> DecodedContent:
-        """Decode a key or a value. Call this only from the `work` of `each`."""
+        """Decode a key or a value with its registered schema, or keep the raw bytes if that is not possible.
+
+        Call this only from a callback that is passed to `each`, which fetches the schemas first.
+        """
         is_large = data is not None and len(data) > DECODED_BYTES_MAX
         outcome = self._decoder.decode(data[:HEADER_BYTES] if data and is_large else data)
         if outcome is None:
@@ -163,9 +169,9 @@ def _run_time_slice(pending_results: Iterator[ResultT]) -> list[ResultT]:
 
 def _truncated_json(value: object) -> bytes:
     parts = []
-    length = 0
+    character_count = 0
     for part in _ENCODER.iterencode(value):
         parts.append(part)
-        if (length := length + len(part)) > TEXT_CHARACTERS_MAX:
+        if (character_count := character_count + len(part)) > TEXT_CHARACTERS_MAX:
             break
     return "".join(parts).encode(errors="backslashreplace")

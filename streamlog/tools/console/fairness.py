@@ -1,8 +1,9 @@
 """Keeps one user from using up the resources that all users of the console share.
 
-Work that takes time (pages, reads of records, logins) runs in `FairLimiter`. Each caller may run a few
-tasks at once, and waits only behind its own work. Stored items (sessions, surveys, cursors) have a
-limit. At that limit, `key_to_evict` picks an entry of the caller who holds the most.
+Work that takes time (pages, reads of records, logins) runs in `FairLimiter`. Each caller may run a
+few tasks at once, and waits only behind its own work. Stored items (sessions, cached queries,
+search cursors) have a limit. At that limit, `key_to_evict` picks an entry of the caller who holds
+the most.
 """
 
 from __future__ import annotations
@@ -66,28 +67,30 @@ class FairLimiter:
     @asynccontextmanager
     async def acquire(self, caller: Requester) -> AsyncIterator[None]:
         """Wait for a free slot under each limit, and hold them during the block. Raises TooBusy."""
-        async with AsyncExitStack() as lines:
-            for key, limit, whose in (
+        async with AsyncExitStack() as held_slots:
+            for key, limit, error_message_prefix in (
                 (caller, self._browser_limit, "your browser has"),
                 ((caller.account,), self._account_limit, "your user or address has"),
                 ((), self._global_limit, "the console has"),
             ):
                 if limit is not None:
-                    await lines.enter_async_context(self._acquire_one_limit(key, limit, whose))
+                    await held_slots.enter_async_context(
+                        self._acquire_one_limit(key, limit, error_message_prefix)
+                    )
             yield
 
     @asynccontextmanager
     async def _acquire_one_limit(
-        self, key: tuple[str, ...], limit: ConcurrencyLimit, whose: str
+        self, key: tuple[str, ...], limit: ConcurrencyLimit, error_message_prefix: str
     ) -> AsyncIterator[None]:
         if self._task_counts[key] >= sum(limit):
             raise TooBusy(
-                f"{whose} {sum(limit)} {self._work_name} in progress, which is the limit; try again soon"
+                f"{error_message_prefix} {sum(limit)} {self._work_name} in progress, which is the limit; try again soon"
             )
-        line = self._semaphores.setdefault(key, asyncio.Semaphore(limit.running))
+        semaphore = self._semaphores.setdefault(key, asyncio.Semaphore(limit.running))
         self._task_counts[key] += 1
         try:
-            async with line:
+            async with semaphore:
                 yield
         finally:
             self._task_counts[key] -= 1

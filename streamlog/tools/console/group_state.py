@@ -9,9 +9,9 @@ from streamlog.client import GroupDescription, GroupPhase
 from streamlog.tools.doctor.stalls import GroupStall, find_stall
 
 BEHIND_S: Final = 60
-"""A group is behind when its oldest unread record is this old."""
+"""The age of a consumer group's oldest unread record at which the console labels the group "behind"."""
 SLOW_MS: Final = 30_000
-"""A member is slow when it has handled nothing for this long."""
+"""How long a member may go without handling a record before the console labels its group "slow"."""
 _BADGE_TONES: Final = {GroupPhase.STABLE: "good", GroupPhase.RECONCILING: "warning"}
 
 

@@ -50,16 +50,16 @@ class CrossSiteGuard:
         """Return the CSRF token for the forms of the visitor with this cookie."""
         return hmac.new(self._csrf_secret, cookie.encode(), "sha256").hexdigest()
 
-    def is_own_form(self, headers: Headers, cookie: str, token: str) -> bool:
+    def is_own_form(self, headers: Headers, cookie: str, csrf_token: str) -> bool:
         """Return whether a form comes from a page that the console served to this visitor."""
-        if (site := headers.get("sec-fetch-site")) is not None:
-            is_same_origin = site == "same-origin"
+        if (fetch_site := headers.get("sec-fetch-site")) is not None:
+            is_same_origin = fetch_site == "same-origin"
         else:  # Browsers send that header only to HTTPS and loopback.
             origin = headers.get("origin")
             # A page of another site cannot make a browser send X-Forwarded-Host.
             forwarded_host = headers.get("x-forwarded-host", "").partition(",")[0]
-            hosts = filter(None, (headers.get("host"), forwarded_host, self._public_host))
-            is_same_origin = origin is None or origin.partition("://")[2] in hosts
+            own_hosts = filter(None, (headers.get("host"), forwarded_host, self._public_host))
+            is_same_origin = origin is None or origin.partition("://")[2] in own_hosts
         return is_same_origin and hmac.compare_digest(
-            token.encode(), self.csrf_token_for(cookie).encode()
+            csrf_token.encode(), self.csrf_token_for(cookie).encode()
         )

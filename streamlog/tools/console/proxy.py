@@ -73,13 +73,13 @@ class ProxySettings:
 
         An IPv6 address is reduced to its /64 network, because one user may own the whole network.
         """
-        peer = request.client.host if request.client else ""
+        peer_address = request.client.host if request.client else ""
         forwarded_addresses = ",".join(request.headers.getlist("x-forwarded-for")).split(",")
         visitor_network = ""
         # Each proxy appends the address of its caller, so only the end of the list is reliable.
-        for text in (peer, *reversed(forwarded_addresses)):
+        for address_text in (peer_address, *reversed(forwarded_addresses)):
             try:
-                address = ipaddress.ip_address(text.strip())
+                address = ipaddress.ip_address(address_text.strip())
             except ValueError:
                 break
             address = getattr(address, "ipv4_mapped", None) or address

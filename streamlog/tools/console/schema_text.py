@@ -16,18 +16,25 @@ from streamlog.client import SchemaDefinition
 from streamlog.tools.console.values import INDENT_LEVELS_MAX
 
 WIDTH: Final = 84
-"""An object or a list stays on one line if that line has at most this many characters."""
+"""The line width up to which a JSON object or list in a displayed schema stays on one line."""
 LINES_MAX: Final = 3_000
-"""The most lines that a page shows."""
+"""The most lines of a schema, or of a diff of two schemas, that a console page shows."""
 CONTEXT_LINES: Final = 3
 COMPARED_LINES_MAX: Final = 20_000
 COMPARE_TIMEOUT_S: Final = 1.0
-"""The time limit of a comparison. Beyond it or COMPARED_LINES_MAX, whole stretches count as replaced."""
+"""The time limit for computing the diff of two schemas.
+
+Beyond this limit or COMPARED_LINES_MAX, whole ranges of lines are shown as replaced, instead of
+being matched line by line.
+"""
 _dumps: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 class DiffLine(NamedTuple):
-    """A line in the diff of two schemas. An added line has no old number, and a removed one no new."""
+    """A line in the diff of two schemas, with its line numbers in the old and the new text.
+
+    An added line has no old number, and a removed line has no new number.
+    """
 
     kind: Literal["same", "removed", "added", "skipped"]
     old_number: int | None
@@ -68,13 +75,17 @@ def diff_lines(old_lines: Sequence[str], new_lines: Sequence[str]) -> list[DiffL
     )
 
 
-def _indented_json_lines(label: str, value: Any, end: str, depth: int) -> Iterator[str]:
+def _indented_json_lines(
+    key_prefix: str, value: Any, line_suffix: str, depth: int
+) -> Iterator[str]:
     indent = "  " * min(depth, INDENT_LEVELS_MAX)
-    line = f"{indent}{label}{_dumps(value)}"
+    line = f"{indent}{key_prefix}{_dumps(value)}"
     # The top levels always break, so that each field has a line of its own in every version.
-    is_outline = depth == 0 or label in ('"fields": ', '"properties": ')
-    if not (value and isinstance(value, dict | list)) or (len(line) <= WIDTH and not is_outline):
-        yield line + end
+    must_break_lines = depth == 0 or key_prefix in ('"fields": ', '"properties": ')
+    if not (value and isinstance(value, dict | list)) or (
+        len(line) <= WIDTH and not must_break_lines
+    ):
+        yield line + line_suffix
         return
     if isinstance(value, dict):
         brackets = "{}"
@@ -82,10 +93,12 @@ def _indented_json_lines(label: str, value: Any, end: str, depth: int) -> Iterat
     else:
         brackets = "[]"
         children = [("", child) for child in value]
-    yield f"{indent}{label}{brackets[0]}"
-    for number, (name, child) in enumerate(children, 1):
-        yield from _indented_json_lines(name, child, "," * (number < len(children)), depth + 1)
-    yield f"{indent}{brackets[1]}{end}"
+    yield f"{indent}{key_prefix}{brackets[0]}"
+    for child_number, (name, child) in enumerate(children, 1):
+        yield from _indented_json_lines(
+            name, child, "," * (child_number < len(children)), depth + 1
+        )
+    yield f"{indent}{brackets[1]}{line_suffix}"
 
 
 def _iter_diff_lines(old_lines: Sequence[str], new_lines: Sequence[str]) -> Iterator[DiffLine]:
@@ -94,10 +107,10 @@ def _iter_diff_lines(old_lines: Sequence[str], new_lines: Sequence[str]) -> Iter
         *([line.removesuffix(",") for line in lines] for lines in (old_lines, new_lines))
     )
     shown_end = 0
-    for group in matcher.get_grouped_opcodes(CONTEXT_LINES):
-        if group[0][3] > shown_end:
-            yield _skipped_lines_marker(group[0][3] - shown_end)
-        for tag, old_start, old_end, new_start, shown_end in group:
+    for hunk in matcher.get_grouped_opcodes(CONTEXT_LINES):
+        if hunk[0][3] > shown_end:
+            yield _skipped_lines_marker(hunk[0][3] - shown_end)
+        for tag, old_start, old_end, new_start, shown_end in hunk:
             old_indexes = range(old_start, old_end)
             new_indexes = range(new_start, shown_end)
             if tag == "equal":
@@ -119,8 +132,13 @@ def _iter_diff_lines(old_lines: Sequence[str], new_lines: Sequence[str]) -> Iter
         yield _skipped_lines_marker(len(new_lines) - shown_end)
 
 
-def _skipped_lines_marker(count: int) -> DiffLine:
-    return DiffLine("skipped", None, None, f"{count:,} unchanged line{'s' * (count > 1)}")
+def _skipped_lines_marker(skipped_line_count: int) -> DiffLine:
+    return DiffLine(
+        "skipped",
+        None,
+        None,
+        f"{skipped_line_count:,} unchanged line{'s' * (skipped_line_count > 1)}",
+    )
 
 
 class _BoundedMatcher(SequenceMatcher[str]):
@@ -144,10 +162,14 @@ class _BoundedMatcher(SequenceMatcher[str]):
         """
         old_lines = self._old_lines[alo:ahi]
         new_lines = self._new[blo:bhi]
-        if size := _common_prefix_length(old_lines, new_lines):
-            return Match(alo, blo, size)
-        if size := _common_prefix_length(old_lines[::-1], new_lines[::-1]):
-            return Match(alo + len(old_lines) - size, blo + len(new_lines) - size, size)
+        if match_length := _common_prefix_length(old_lines, new_lines):
+            return Match(alo, blo, match_length)
+        if match_length := _common_prefix_length(old_lines[::-1], new_lines[::-1]):
+            return Match(
+                alo + len(old_lines) - match_length,
+                blo + len(new_lines) - match_length,
+                match_length,
+            )
         if (
             max(len(old_lines), len(new_lines)) > COMPARED_LINES_MAX
             or time.monotonic() > self._deadline_s

@@ -26,11 +26,11 @@ from streamlog.tools.console.decoding import RecordDecoder
 
 PAGE_RECORDS: Final = 50
 SEARCH_TIME_LIMIT_S: Final = 2.0
-"""A search starts no further window after this time."""
+"""The time after which a search for records reads no further offsets, and returns what it has found."""
 WINDOW_OFFSETS_MAX: Final = 200_000
-"""The most offsets in the windows of all partitions together.
+"""The most offsets that one step of a search for records reads from all partitions together.
 
-Each partition still gets at least one page, however many partitions there are.
+Each partition still gets at least one page of records, however many partitions there are.
 """
 WINDOW_GROWTH_FACTOR: Final = 4
 
@@ -124,55 +124,65 @@ async def search(
 
     With `newest`, the search runs backwards from the newest records.
     """
-    step = -1 if newest else 1
+    direction = -1 if newest else 1
     unread_offsets = {
-        partition: offsets[::step] for partition, offsets in remaining_offsets.items()
+        partition: offsets[::direction] for partition, offsets in remaining_offsets.items()
     }
-    hits: dict[TopicPartition, list[RecordPreview]] = {
+    matches_by_partition: dict[TopicPartition, list[RecordPreview]] = {
         partition: [] for partition in unread_offsets
     }
-    window_size = PAGE_RECORDS + 1
+    window_offset_count = PAGE_RECORDS + 1
     deadline_s = time.monotonic() + SEARCH_TIME_LIMIT_S
     async with low_prefetch_consumer(client) as consumer:
         while windows := {
-            partition: offsets[:window_size][::step]
+            partition: offsets[:window_offset_count][::direction]
             for partition, offsets in unread_offsets.items()
             if offsets
         }:
-            begun_s = time.monotonic()
+            started_at_s = time.monotonic()
             rows_by_partition = await _search_windows(
                 consumer, decoder, windows, search_filter, newest=newest
             )
             for partition, rows in rows_by_partition.items():
-                hits[partition] += rows
-                is_cut = len(rows) == PAGE_RECORDS
+                matches_by_partition[partition] += rows
+                has_filled_page = len(rows) == PAGE_RECORDS
                 searched_count = (
-                    unread_offsets[partition].index(rows[-1].offset) + 1 if is_cut else window_size
+                    unread_offsets[partition].index(rows[-1].offset) + 1
+                    if has_filled_page
+                    else window_offset_count
                 )
                 unread_offsets[partition] = unread_offsets[partition][searched_count:]
-            if sum(map(len, hits.values())) >= PAGE_RECORDS or time.monotonic() > deadline_s:
+            if (
+                sum(map(len, matches_by_partition.values())) >= PAGE_RECORDS
+                or time.monotonic() > deadline_s
+            ):
                 break
             if (
-                time.monotonic() - begun_s < SEARCH_TIME_LIMIT_S / WINDOW_GROWTH_FACTOR
+                time.monotonic() - started_at_s < SEARCH_TIME_LIMIT_S / WINDOW_GROWTH_FACTOR
             ):  # Decoding makes windows slow.
-                window_size = max(
-                    window_size,
-                    min(window_size * WINDOW_GROWTH_FACTOR, WINDOW_OFFSETS_MAX // len(windows)),
+                window_offset_count = max(
+                    window_offset_count,
+                    min(
+                        window_offset_count * WINDOW_GROWTH_FACTOR,
+                        WINDOW_OFFSETS_MAX // len(windows),
+                    ),
                 )
-    merged_rows = heapq.merge(*hits.values(), key=lambda row: row.timestamp_ms, reverse=newest)
+    merged_rows = heapq.merge(
+        *matches_by_partition.values(), key=lambda row: row.timestamp_ms, reverse=newest
+    )
     rows = list(islice(merged_rows, PAGE_RECORDS))
     shown_rows = set(rows)
-    for partition, partition_hits in hits.items():
+    for partition, partition_hits in matches_by_partition.items():
         if (
             first_unshown_row := next(
                 (row for row in partition_hits if row not in shown_rows), None
             )
         ) is not None:
             unread_offsets[partition] = range(
-                first_unshown_row.offset, unread_offsets[partition].stop, step
+                first_unshown_row.offset, unread_offsets[partition].stop, direction
             )
     next_page_offsets = {
-        partition: offsets[::step] for partition, offsets in unread_offsets.items() if offsets
+        partition: offsets[::direction] for partition, offsets in unread_offsets.items() if offsets
     }
     return SearchPage(
         rows, count_offsets(remaining_offsets) - count_offsets(next_page_offsets), next_page_offsets

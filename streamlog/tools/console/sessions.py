@@ -21,9 +21,12 @@ from streamlog.tools.console.surveys import BackgroundQueryCache
 T = TypeVar("T")
 
 POLICY: Final = CallPolicy(request_timeout_ms=4_000, total_timeout_ms=4_000)
-"""The timeouts are short, because a person is waiting for the page."""
+"""The timeouts of the console's calls to the cluster. They are short, because a person is waiting."""
 SESSIONS_MAX: Final = 200
-"""The limit on all sessions. A login beyond it ends the oldest session of the user with the most."""
+"""The maximum number of login sessions in the console.
+
+A login beyond it ends the oldest session of the user who has the most sessions.
+"""
 USER_SESSIONS_MAX: Final = 10
 """The limit on one user's sessions. A login beyond it ends that user's oldest session."""
 LIFETIME_S: Final = 12 * 3_600
@@ -95,17 +98,17 @@ class ConsoleSessions:
     def __init__(self, bootstrap: str, security: Security) -> None:
         self._bootstrap = bootstrap
         self._tls_settings = Security(ca_file=security.ca_file, tls=security.uses_tls)
-        self._by_cookie: dict[str, ConsoleSession] = {}
+        self._login_sessions_by_cookie: dict[str, ConsoleSession] = {}
         self.anonymous = ConsoleSession(bootstrap, self._tls_settings)
 
     async def of(self, cookie: str) -> ConsoleSession:
         """Return the cookie's session, or the anonymous one if the cookie is unknown or expired."""
-        while self._by_cookie:
-            oldest_cookie, session = next(iter(self._by_cookie.items()))
+        while self._login_sessions_by_cookie:
+            oldest_cookie, session = next(iter(self._login_sessions_by_cookie.items()))
             if session.expires_at_s > time.monotonic():
                 break
             await self.log_out(oldest_cookie)
-        return self._by_cookie.get(cookie, self.anonymous)
+        return self._login_sessions_by_cookie.get(cookie, self.anonymous)
 
     async def log_in(self, user: str, password: str, token: str, address: str = "") -> str:
         """Log in by password, API key or JWT, and return the cookie of the new session.
@@ -127,9 +130,10 @@ class ConsoleSessions:
             raise
         cookie = new_cookie()
         session.account = principal if principal.startswith(USER_PREFIX) else address
-        self._by_cookie[cookie] = session
+        self._login_sessions_by_cookie[cookie] = session
         owners = {
-            key: Requester(open_session.account) for key, open_session in self._by_cookie.items()
+            session_cookie: Requester(open_session.account)
+            for session_cookie, open_session in self._login_sessions_by_cookie.items()
         }
         account_cookies = [key for key, owner in owners.items() if owner.account == session.account]
         if len(account_cookies) > USER_SESSIONS_MAX:
@@ -140,11 +144,11 @@ class ConsoleSessions:
 
     async def log_out(self, cookie: str) -> None:
         """End the cookie's session, if it has one."""
-        if (session := self._by_cookie.pop(cookie, None)) is not None:
+        if (session := self._login_sessions_by_cookie.pop(cookie, None)) is not None:
             await session.close()
 
     async def close(self) -> None:
         """End all sessions."""
-        for cookie in list(self._by_cookie):
+        for cookie in list(self._login_sessions_by_cookie):
             await self.log_out(cookie)
         await self.anonymous.close()

@@ -21,14 +21,17 @@ from streamlog.tools.console.fairness import NOBODY, Requester, TooBusy, key_to_
 T = TypeVar("T")
 
 SURVEYS_MAX: Final = 48
-"""The limit per session. Beyond it, the visitor with the most surveys loses the least recently used."""
+"""The maximum number of background queries that one console session caches.
+
+Beyond it, the visitor who has the most queries loses the one that was least recently used.
+"""
 TIMEOUT_S: Final = 30
 PAUSE_FACTOR: Final = 10
-"""The pause before a survey runs again, as a multiple of the CPU time of its last run."""
+"""The pause before a background query may run again, as a multiple of the CPU time of its last run."""
 PAUSE_S_MIN = 1.0
 PAUSE_S_MAX = 30.0
 RESULT_AGE_S_MAX: Final = 120
-"""A result that is older than this is not shown while the next one is pending."""
+"""The age beyond which a background query's cached result is no longer shown while it runs again."""
 
 
 class BackgroundQuery(Generic[T]):
@@ -40,7 +43,7 @@ class BackgroundQuery(Generic[T]):
     def __init__(self, owner: Requester = NOBODY) -> None:
         self.owner = owner
         self.is_shared = False
-        """Whether a visitor other than the one who started the survey has requested it."""
+        """Whether this query was also requested by a visitor other than the one who started it."""
         self.value: T | None = None
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
@@ -76,8 +79,8 @@ class BackgroundQuery(Generic[T]):
         self._cooldown_s = 0
 
     async def _run(self, run_query: Callable[[], Awaitable[T]]) -> None:
-        begun_s = time.monotonic()
-        used_s = time.thread_time()
+        started_at_s = time.monotonic()
+        cpu_time_before_s = time.thread_time()
         try:
             async with asyncio.timeout(TIMEOUT_S):
                 self.value = await run_query()
@@ -88,9 +91,9 @@ class BackgroundQuery(Generic[T]):
         except TimeoutError:
             self.value, self.error = None, TimeoutError(f"no answer within {TIMEOUT_S} s")
         self._answered_at_s = time.monotonic()
-        self._last_duration_s = self._answered_at_s - begun_s
-        cost_s = 0 if self.error else time.thread_time() - used_s
-        self._cooldown_s = min(max(PAUSE_S_MIN, PAUSE_FACTOR * cost_s), PAUSE_S_MAX)
+        self._last_duration_s = self._answered_at_s - started_at_s
+        cpu_time_used_s = 0 if self.error else time.thread_time() - cpu_time_before_s
+        self._cooldown_s = min(max(PAUSE_S_MIN, PAUSE_FACTOR * cpu_time_used_s), PAUSE_S_MAX)
 
 
 class BackgroundQueryCache:
@@ -100,41 +103,48 @@ class BackgroundQueryCache:
     """
 
     def __init__(self) -> None:
-        self._by_key: dict[Hashable, BackgroundQuery[Any]] = {}
+        self._background_queries_by_key: dict[Hashable, BackgroundQuery[Any]] = {}
         self._cancelled_tasks: set[asyncio.Task[None]] = set()
 
     def of(self, key: Hashable, caller: Requester = NOBODY) -> BackgroundQuery[Any]:
         """Return the background query with this key, and create it if it is not cached."""
-        survey = self._by_key.pop(key) if key in self._by_key else BackgroundQuery[Any](caller)
-        survey.is_shared |= survey.owner != caller
-        self._by_key[key] = survey
-        if len(self._by_key) > SURVEYS_MAX:
+        background_query = (
+            self._background_queries_by_key.pop(key)
+            if key in self._background_queries_by_key
+            else BackgroundQuery[Any](caller)
+        )
+        background_query.is_shared |= background_query.owner != caller
+        self._background_queries_by_key[key] = background_query
+        if len(self._background_queries_by_key) > SURVEYS_MAX:
             self._drop(
                 key_to_evict(
-                    {key: cached_query.owner for key, cached_query in self._by_key.items()}
+                    {
+                        key: cached_query.owner
+                        for key, cached_query in self._background_queries_by_key.items()
+                    }
                 )
             )
-        return survey
+        return background_query
 
     def invalidate(self, caller: Requester) -> None:
         """Expire the cached results, so that a visitor's next page shows the change that they made.
 
         Queries that other visitors also use are not cancelled.
         """
-        for key, survey in list(self._by_key.items()):
-            if survey.owner == caller and not survey.is_shared:
+        for key, background_query in list(self._background_queries_by_key.items()):
+            if background_query.owner == caller and not background_query.is_shared:
                 self._drop(key)
             else:
-                survey.end_cooldown()
+                background_query.end_cooldown()
 
     async def close(self) -> None:
         """Cancel all running background queries, and wait until they have ended."""
-        for key in list(self._by_key):
+        for key in list(self._background_queries_by_key):
             self._drop(key)
         await asyncio.gather(*self._cancelled_tasks, return_exceptions=True)
 
     def _drop(self, key: Hashable) -> None:
-        task = self._by_key.pop(key).task
+        task = self._background_queries_by_key.pop(key).task
         if task is not None and task.cancel():
             self._cancelled_tasks.add(task)
             task.add_done_callback(self._cancelled_tasks.discard)

@@ -15,7 +15,7 @@ SHOWN_BYTES_MAX: Final = 64 * 1_024
 HEX_BYTES_MAX: Final = 8 * 1_024
 INDENT_LEVELS_MAX: Final = 16
 HIGHLIGHTED_MAX: Final = 20
-"""The most quoted parts that are colored in one line."""
+"""The most quoted strings in one line of a schema that get syntax highlighting."""
 _JSON_TOKEN: Final = re.compile(
     r'(?P<string>"(?:[^"\\]|\\.)*")(?P<name>\s*:)?|(?P<empty>\{\s*\}|\[\s*\])|(?P<open>[{\[])'
     r"|(?P<close>[}\]])|(?P<comma>,)|(?P<literal>[^\s,\]}]+)"
@@ -29,10 +29,12 @@ def preview(data: bytes | None) -> str | None:
     """Return the start of the data on one line, as text or, if it is binary, as hex."""
     if data is None:
         return None
-    begin = data[:PREVIEW_BYTES]
-    text = _decode_if_text(begin)
+    first_bytes = data[:PREVIEW_BYTES]
+    text = _decode_if_text(first_bytes)
     line = (
-        begin.hex(" ") if text is None else _escape_invisible(text.translate(_WHITESPACE_TO_SPACES))
+        first_bytes.hex(" ")
+        if text is None
+        else _escape_invisible(text.translate(_WHITESPACE_TO_SPACES))
     )
     return line + "…" * (len(data) > PREVIEW_BYTES)
 
@@ -51,9 +53,9 @@ def as_hex(data: bytes) -> str:
     """Return a hex dump of up to HEX_BYTES_MAX bytes, with sixteen bytes per line."""
     lines = []
     for start in range(0, min(len(data), HEX_BYTES_MAX), 16):
-        part = data[start : start + 16]
-        letters = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in part)
-        lines.append(f"{start:06x}  {part.hex(' '):47}  {letters}")
+        line_bytes = data[start : start + 16]
+        ascii_column = "".join(chr(byte) if 32 <= byte < 127 else "." for byte in line_bytes)
+        lines.append(f"{start:06x}  {line_bytes.hex(' '):47}  {ascii_column}")
     return "\n".join(lines)
 
 
@@ -73,20 +75,20 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
     parts = []
     depth = 0
     for token in _JSON_TOKEN.finditer(text):
-        kind = token.lastgroup or ""
-        depth += (kind == "open") - (kind == "close")
-        line = "\n" + "  " * min(depth, INDENT_LEVELS_MAX)
-        match kind:
+        syntax_kind = token.lastgroup or ""
+        depth += (syntax_kind == "open") - (syntax_kind == "close")
+        line_break = "\n" + "  " * min(depth, INDENT_LEVELS_MAX)
+        match syntax_kind:
             case "name":
                 parts += [("name", _escape_invisible(token["string"])), ("", ": ")]
             case "open" | "comma":
-                parts.append(("", token[0] + line))
+                parts.append(("", token[0] + line_break))
             case "close":
-                parts.append(("", line + token[0]))
+                parts.append(("", line_break + token[0]))
             case "empty":
                 parts.append(("", token[0][0] + token[0][-1]))
             case _:
-                parts.append((kind, _escape_invisible(token[0])))
+                parts.append((syntax_kind, _escape_invisible(token[0])))
     return parts
 
 
@@ -102,13 +104,13 @@ def highlighted(line: str) -> list[tuple[str, str]]:
     return [(kind, _escape_invisible(text)) for kind, text in parts]
 
 
-def _decode_if_text(begin: bytes) -> str | None:
+def _decode_if_text(first_bytes: bytes) -> str | None:
     """Decode the first bytes of a key or value as UTF-8, or return None if they look binary.
 
     An incomplete last character is ignored.
     """
     try:
-        text = codecs.getincrementaldecoder("utf-8")().decode(begin)
+        text = codecs.getincrementaldecoder("utf-8")().decode(first_bytes)
     except UnicodeDecodeError:
         return None
-    return None if "\0" in text or (begin and not text) else text
+    return None if "\0" in text or (first_bytes and not text) else text

@@ -23,9 +23,12 @@ T = TypeVar("T")
 
 PAGE_ROWS: Final = 50
 FIRST_LOAD_WAIT_S: Final = 0.04
-"""How long a page waits for its surveys. It is shown without those that take longer."""
+"""How long a page waits for its background queries on its first load.
+
+The page is shown without the results that take longer.
+"""
 REFRESH_WAIT_S: Final = 1.0
-"""How long a page waits when the browser refreshes it in the background, with `wait=1`."""
+"""How long a page waits for its background queries when the browser refreshes it, with `wait=1`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,11 +97,13 @@ class PageVisit:
 
         Wait only briefly for the result, so that a slow query does not delay the page.
         """
-        survey: BackgroundQuery[T] = self.session.surveys.of(key, self.caller)
-        self._surveys.append(survey)
-        patience_s = REFRESH_WAIT_S if self.query["wait"] else FIRST_LOAD_WAIT_S
-        await survey.refresh_if_due(run_query, self._started_at_s + patience_s - time.monotonic())
-        return survey
+        background_query: BackgroundQuery[T] = self.session.surveys.of(key, self.caller)
+        self._surveys.append(background_query)
+        max_wait_s = REFRESH_WAIT_S if self.query["wait"] else FIRST_LOAD_WAIT_S
+        await background_query.refresh_if_due(
+            run_query, self._started_at_s + max_wait_s - time.monotonic()
+        )
+        return background_query
 
     def new_decoder(self) -> RecordDecoder:
         """Return a decoder of records, which knows only the schemas that this visitor may read."""
@@ -128,16 +133,19 @@ class PageVisit:
 
     def paged(self, rows: Sequence[T]) -> TablePage[T]:
         """Return the page of the rows that the URL's `page` parameter selects. Raises ValueError."""
-        pages = max(1, -(-len(rows) // PAGE_ROWS))
-        number = min(self.query.number("page", 1) or 1, pages)
+        page_count = max(1, -(-len(rows) // PAGE_ROWS))
+        page_number = min(self.query.number("page", 1) or 1, page_count)
         return TablePage(
-            rows[(number - 1) * PAGE_ROWS : number * PAGE_ROWS], number, pages, len(rows)
+            rows[(page_number - 1) * PAGE_ROWS : page_number * PAGE_ROWS],
+            page_number,
+            page_count,
+            len(rows),
         )
 
     def filter_by_search(self, rows: Sequence[T], text_of: Callable[[T], str]) -> list[T]:
         """Return the rows whose text contains the query field `q`, ignoring case."""
-        part = self.query["q"].strip().casefold()
-        return [row for row in rows if part in text_of(row).casefold()]
+        search_text = self.query["q"].strip().casefold()
+        return [row for row in rows if search_text in text_of(row).casefold()]
 
     def url(self, path: str, /, **fields: object) -> str:
         """Return the URL of a console page or a static file, including the proxy's path prefix."""
@@ -149,7 +157,7 @@ class PageVisit:
 
     def page(self, template: str, **values: object) -> Response:
         """Render a template as the response."""
-        is_pending = any(survey.is_pending for survey in self._surveys)
+        is_pending = any(background_query.is_pending for background_query in self._surveys)
         context = {"query": self.query, "form": self.form, "here": self.here, "path": self.path}
         html = TEMPLATES.get_template(template).render(
             self.shown, **context, **values, url=self.url, is_pending=is_pending
@@ -158,8 +166,8 @@ class PageVisit:
 
     def redirect_with_message(self, message: str, path: str, /, **fields: object) -> Response:
         """Redirect to a page after a change, and show a confirmation message there."""
-        name = self.session.confirmations.put(message, self.caller)
-        return RedirectResponse(self.url(path, **fields, done=name), 303)
+        confirmation_id = self.session.confirmations.put(message, self.caller)
+        return RedirectResponse(self.url(path, **fields, done=confirmation_id), 303)
 
 
 Handler = Callable[[PageVisit], Awaitable[Response]]

@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import Final
 
 READ_BYTES_MAX: Final = 1 << 20
-"""The most that one call reads of each log."""
+"""The most bytes that one check for new warnings reads from each node's log file."""
 WARNINGS_MAX: Final = 100
 _WARNING: Final = re.compile(
     r'(?:\S+ \[warning *\] |\{"event": ")(kafka_client_at_grpc_port|kafka_topic_not_created)\b'
 )
-"""Matches the start of a line in either format of the log."""
+"""Matches the start of a warning about a Kafka client in a node's log, in the text or the JSON format."""
 _TOPIC: Final = re.compile(r'(?: topic=|"topic": )(\S+)')
 
 
@@ -30,10 +30,10 @@ class KafkaClientWarningReader:
 
     def __init__(self, logs: Iterable[Path]) -> None:
         self._read_positions = dict.fromkeys(logs, 0)
-        self._seen: set[tuple[str, ...]] = set()
-        for log in self._read_positions:
+        self._reported_warning_keys: set[tuple[str, ...]] = set()
+        for log_path in self._read_positions:
             with suppress(OSError):
-                self._read_positions[log] = log.stat().st_size
+                self._read_positions[log_path] = log_path.stat().st_size
 
     def read_new(self) -> list[str]:
         """Return the warnings logged since the last call, each prefixed with its log file's path.
@@ -43,21 +43,23 @@ class KafkaClientWarningReader:
         warnings = []
         for log_path in self._read_positions:
             for line in self._new_lines(log_path):
-                if (warning_match := _WARNING.match(line)) and len(self._seen) < WARNINGS_MAX:
-                    subject = (warning_match[1], *_TOPIC.findall(line))
-                    if subject not in self._seen:
-                        self._seen.add(subject)
+                if (warning_match := _WARNING.match(line)) and len(
+                    self._reported_warning_keys
+                ) < WARNINGS_MAX:
+                    warning_key = (warning_match[1], *_TOPIC.findall(line))
+                    if warning_key not in self._reported_warning_keys:
+                        self._reported_warning_keys.add(warning_key)
                         warnings.append(f"{log_path}: {line}")
         return warnings
 
-    def _new_lines(self, log: Path) -> list[str]:
+    def _new_lines(self, log_path: Path) -> list[str]:
         try:
-            with log.open("rb") as file:
-                file.seek(self._read_positions[log])
+            with log_path.open("rb") as file:
+                file.seek(self._read_positions[log_path])
                 data = file.read(READ_BYTES_MAX)
         except OSError:
             return []
         if len(data) < READ_BYTES_MAX or b"\n" in data:
             data = data[: data.rfind(b"\n") + 1]  # The node is still writing the rest.
-        self._read_positions[log] += len(data)
+        self._read_positions[log_path] += len(data)
         return data.decode(errors="replace").splitlines()

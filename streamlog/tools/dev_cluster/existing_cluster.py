@@ -31,14 +31,14 @@ def nodes_to_start(directory: Path, requested_count: int | None, note: NoteCallb
     if (directory / IDENTITY_FILE).exists():
         raise CommandFailed(_wrong_directory_message(directory), EXIT_USAGE)
     node_ids = sorted(
-        int(number)
+        int(node_id_text)
         for path in directory.glob(f"node-*/{IDENTITY_FILE}")
-        if (number := path.parent.name.removeprefix("node-")).isdecimal()
+        if (node_id_text := path.parent.name.removeprefix("node-")).isdecimal()
     )
     if not node_ids:
         return requested_count
-    for node in node_ids:
-        _refuse_if_running(directory, node)
+    for node_id in node_ids:
+        _refuse_if_running(directory, node_id)
     node_count = requested_count or node_ids[-1]
     highest_node_id = node_ids[-1]
     controllers = asyncio.run(_initial_controllers(directory, node_ids))
@@ -98,11 +98,11 @@ def _wrong_directory_message(directory: Path) -> str:
     )
 
 
-def _refuse_if_running(directory: Path, node: int) -> None:
+def _refuse_if_running(directory: Path, node_id: int) -> None:
     from streamlog.tools.log_inspection.data_directory import lock_data_directory
 
     try:
-        with lock_data_directory(directory / f"node-{node}"):
+        with lock_data_directory(directory / f"node-{node_id}"):
             return
     except OSError as error:
         raise CommandFailed(
@@ -111,29 +111,29 @@ def _refuse_if_running(directory: Path, node: int) -> None:
         ) from error
     except CommandFailed as error:
         raise CommandFailed(
-            f"a cluster runs in {directory} already (node {node}); stop it where it runs, with"
+            f"a cluster runs in {directory} already (node {node_id}); stop it where it runs, with"
             f" Ctrl-C, or use it; {OTHER_DIRECTORY_HINT}",
             EXIT_USAGE,
         ) from error
 
 
-async def _initial_controllers(directory: Path, nodes: list[int]) -> list[int]:
-    """Return the cluster's initial controllers, according to the first node whose state is
-    readable.
+async def _initial_controllers(directory: Path, node_ids: list[int]) -> list[int]:
+    """Return the node ids of the cluster's initial controllers, or [] if no node's state is readable.
 
-    A node with damaged files reports that itself when it starts.
+    The ids come from the first node whose state is readable. A node with damaged files reports that
+    itself when it starts.
     """
     from replication.errors import StorageFailed
     from streamlog.cluster.local_state import LocalStateFile
     from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
-    for node in nodes:
-        file = LocalStateFile(OverlayDisk(directory / f"node-{node}"))
+    for node_id in node_ids:
+        state_file = LocalStateFile(OverlayDisk(directory / f"node-{node_id}"))
         try:
-            await file.load()
+            await state_file.load()
         except (StorageFailed, OSError):
             continue
-        if file.state.bootstrap_record is not None:
-            voters = file.state.bootstrap_record.membership.voters
+        if state_file.state.bootstrap_record is not None:
+            voters = state_file.state.bootstrap_record.membership.voters
             return sorted(replica.node_id for replica in voters)
     return []

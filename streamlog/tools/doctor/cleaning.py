@@ -36,16 +36,16 @@ class ReplicaCleaningState(StrEnum):
     POSTPONED = "postponed"
     CLEANING = "cleaning"
     WAITING = "waiting"
-    """The partition's leader cannot give an order that is due, but this needs no attention yet."""
+    """The partition's leader has postponed a cleaning that is due, but not long enough to need attention."""
     UP_TO_DATE = "up to date"
 
 
 def cleaning_state(
-    replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = ()
+    replica: ReplicaDescription, partition_replicas: Iterable[ReplicaDescription] = ()
 ) -> ReplicaCleaningState | None:
     """Return the state of a replica's log cleaning, or None if its topic needs no cleaning.
 
-    If several states apply, return the worst. `peers` are the partition's replicas. They are needed
+    If several states apply, return the worst. `partition_replicas` are the partition's replicas. They are needed
     because only the leader knows that a cleaning is postponed.
     """
     if (cleaning_status := replica.cleaning) is None:
@@ -60,7 +60,7 @@ def cleaning_state(
         ReplicaCleaningState.CLEANING: cleaning_status.due_ms > 0
         or cleaning_status.refuses_readers,
         ReplicaCleaningState.WAITING: any(
-            peer.cleaning and peer.cleaning.postponed_by for peer in (replica, *peers)
+            peer.cleaning and peer.cleaning.postponed_by for peer in (replica, *partition_replicas)
         ),
     }
     return next(
@@ -87,22 +87,26 @@ def queues_holding_retention(topic: str, queues: Iterable[QueueDescription]) -> 
     ]
 
 
-def postponement_reason(cleaning_status: ReplicaCleaning, holders: Sequence[str]) -> str:
+def postponement_reason(
+    cleaning_status: ReplicaCleaning, holding_queue_names: Sequence[str]
+) -> str:
     """Return a clause that says why a partition's leader postpones its log cleaning.
 
-    `holders` are the queues that still need the records, as `queues_holding_retention` returns them.
+    `holding_queue_names` are the queues that still need the records, as `queues_holding_retention` returns them.
     """
     reason = _POSTPONEMENT_REASONS.get(
         cleaning_status.postponed_by, f"it waits for: {cleaning_status.postponed_by}"
     )
     return (
-        f"{reason} ({join_first_names(holders)})"
-        if holders and cleaning_status.postponed_by == "queue"
+        f"{reason} ({join_first_names(holding_queue_names)})"
+        if holding_queue_names and cleaning_status.postponed_by == "queue"
         else reason
     )
 
 
-def cleaning_remarks(cleaning_status: ReplicaCleaning, holders: Sequence[str]) -> list[str]:
+def cleaning_remarks(
+    cleaning_status: ReplicaCleaning, holding_queue_names: Sequence[str]
+) -> list[str]:
     """Return sentences that explain why a replica's log cleaning is delayed, and with what effect."""
     remarks = []
     if cleaning_status.failure:
@@ -118,6 +122,6 @@ def cleaning_remarks(cleaning_status: ReplicaCleaning, holders: Sequence[str]) -
     if cleaning_status.postponed_by:
         remarks.append(
             f"No cleaning has been ordered for {format_duration(cleaning_status.postponed_ms)}, because"
-            f" {postponement_reason(cleaning_status, holders)}."
+            f" {postponement_reason(cleaning_status, holding_queue_names)}."
         )
     return remarks

@@ -37,7 +37,10 @@ CLUSTER_SUBJECT: Final = "the cluster"
 TOPICS_SUBJECT: Final = "topics"
 EXCHANGES_SUBJECT: Final = "exchanges"
 DEAD_LETTERS_SUBJECT: Final = "the dead letters of"
-"""Subjects of requests, as `FailedSurveyRequest.subject` names them."""
+"""The label, followed by a queue's name, of the doctor's request to count that queue's dead letters.
+
+Like the labels above, it is stored in `FailedSurveyRequest.subject` if the request fails.
+"""
 DEAD_LETTERS_MAX: Final = 100
 """The doctor counts at most this many dead letters per queue."""
 
@@ -83,7 +86,7 @@ class ClusterFacts:
     """
 
     now_ms: int
-    """The time of the survey in Unix milliseconds, by the client's clock."""
+    """The time at which the doctor began to collect these facts, in Unix milliseconds by its own clock."""
     cluster: ClusterDescription | None = None
     health: Mapping[int, NodeDamage | None] = field(default_factory=dict)
     """The health report of each live node by node id, or None if the node did not answer."""
@@ -100,7 +103,7 @@ class ClusterFacts:
     Counting stops at DEAD_LETTERS_MAX.
     """
     principal: str = ""
-    """The user who ran the survey. It is empty without a login."""
+    """The principal of the user who runs the doctor, or "" without a login."""
     gaps: Sequence[FailedSurveyRequest] = ()
     sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
@@ -109,7 +112,10 @@ class ClusterFacts:
     transactions: Sequence[TransactionListing] = ()
     """The transactions that have not ended everywhere, and that the user may describe."""
     missing_subjects: Sequence[tuple[str, str]] = ()
-    """The topic and the part, "key" or "value", of each validation whose subject has no versions."""
+    """The topics that validate records against a schema subject that has no versions.
+
+    Each item is the topic's name, and "key" or "value" for the part that is validated.
+    """
     messaging: MessagingFacts = field(default_factory=MessagingFacts)
 
     @property

@@ -24,8 +24,8 @@ class Severity(StrEnum):
 
     def is_at_least(self, threshold: Severity) -> bool:
         """Return whether this severity is as bad as `threshold`, or worse."""
-        order = list(Severity)
-        return order.index(self) <= order.index(threshold)
+        severities_worst_first = list(Severity)
+        return severities_worst_first.index(self) <= severities_worst_first.index(threshold)
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,14 +65,18 @@ def command(words: str, *operands: object, **options: object) -> str:
 
     If an operand begins with a hyphen, the operands come last, after `--`.
     """
-    names = list(map(str, operands))
-    flags = [
+    operand_texts = list(map(str, operands))
+    option_arguments = [
         argument
         for key, value in options.items()
         for argument in (f"--{key.replace('_', '-')}", str(value))
     ]
-    has_leading_hyphen = any(name.startswith("-") for name in names)
-    arguments = [*flags, "--", *names] if has_leading_hyphen else [*names, *flags]
+    has_leading_hyphen = any(name.startswith("-") for name in operand_texts)
+    arguments = (
+        [*option_arguments, "--", *operand_texts]
+        if has_leading_hyphen
+        else [*operand_texts, *option_arguments]
+    )
     return shlex.join(["streamlog", *words.split(), *arguments])
 
 

@@ -35,7 +35,10 @@ _SECURING_STEPS: Final[tuple[tuple[Callable[[NodeSecurity], bool], str], ...]] =
         "once all clients use TLS, restart {} with bind.protocol = grpc-tls",
     ),
 )
-"""The steps in order. Each has a test for whether a node still needs it, and its instruction."""
+"""The steps to secure a cluster, in order.
+
+Each is a function that returns whether a node still needs the step, and the instruction to show.
+"""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupPartitionLag, HeldRecords
 
 STUCK_MS: Final = 300_000
-"""A partition is stuck when a record has waited this long, and nothing was committed meanwhile."""
+"""How long a record must wait, with no commit meanwhile, before its partition counts as stuck."""
 RESTART_GRACE_MS: Final = 60_000
-"""Consumers get this much time to come back and to make their first commit."""
+"""How long consumers may take to restart and make their first commit before the doctor warns."""
 TRANSACTION_WAIT_SHOWN_MS: Final = 10_000
 """How long records must wait for an open transaction before the wait is mentioned."""
 NO_PROGRESS: Final = "no_progress"
@@ -88,7 +88,10 @@ class GroupStall:
     member_ids: frozenset[str]
     """The members that are stuck."""
     holdings: tuple[UnfinishedRecords, ...]
-    """The records that members hold. The causes come first, then those held longest."""
+    """The records that members have received and not finished.
+
+    Those that the group is stuck on come first, and then those that have been held the longest.
+    """
 
     @property
     def is_stuck(self) -> bool:
@@ -120,11 +123,13 @@ def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
         (partition.topic, partition.partition): partition
         for partition in _stuck_partitions(group, idle_member_ids, now_ms)
     }
-    lags = {(partition.topic, partition.partition): partition for partition in group.partitions}
+    lags_by_partition = {
+        (partition.topic, partition.partition): partition for partition in group.partitions
+    }
     unfinished_ranges = []
     for member in group.members:
         for reported_records in member.held:
-            lag = lags.get((reported_records.topic, reported_records.partition))
+            lag = lags_by_partition.get((reported_records.topic, reported_records.partition))
             if lag is None or lag.member_id != member.member_id:
                 continue
             # A report is one heartbeat old, so a commit or a reset may have overtaken it.
@@ -135,14 +140,17 @@ def find_stall(group: GroupDescription, now_ms: int) -> GroupStall:
             )
             if held_records.start_offset >= held_records.end_offset:
                 continue
-            is_next = first_unread_offset == held_records.start_offset
+            starts_at_first_unread = first_unread_offset == held_records.start_offset
             is_cause = (
                 member.member_id in idle_member_ids
                 or held_records.for_ms >= STUCK_MS
-                or (is_next and (held_records.topic, held_records.partition) in stuck_partitions)
+                or (
+                    starts_at_first_unread
+                    and (held_records.topic, held_records.partition) in stuck_partitions
+                )
             )
             unfinished_ranges.append(
-                UnfinishedRecords(member.member_id, held_records, is_next, is_cause)
+                UnfinishedRecords(member.member_id, held_records, starts_at_first_unread, is_cause)
             )
     unfinished_ranges.sort(
         key=lambda unfinished_range: (
@@ -211,16 +219,16 @@ def _stuck_partitions(
             continue
         if partition.held_by_transaction and partition.member_id not in idle_member_ids:
             continue
-        committed_ms = partition.committed.committed_at_ms
-        tried_ms = min(
+        committed_at_ms = partition.committed.committed_at_ms
+        first_join_ms = min(
             [
                 joined_ms_by_member[partition.member_id],
-                *(join_ms for join_ms in join_times_ms if join_ms > committed_ms),
+                *(join_ms for join_ms in join_times_ms if join_ms > committed_at_ms),
             ]
         )
-        waited_ms = min((partition.lag_seconds or 0) * 1_000, now_ms - committed_ms)
+        waited_ms = min((partition.lag_seconds or 0) * 1_000, now_ms - committed_at_ms)
         if partition.member_id in idle_member_ids or (
-            waited_ms >= STUCK_MS and now_ms - tried_ms >= RESTART_GRACE_MS
+            waited_ms >= STUCK_MS and now_ms - first_join_ms >= RESTART_GRACE_MS
         ):
             stuck_partitions.append(partition)
     return stuck_partitions

@@ -36,17 +36,19 @@ async def find_stalled_subscriptions(
     `topic` is the name of the streamlog topic that holds the SNS topic's messages.
     """
     labels = (await admin.describe_queue(topic)).labels
-    if not (positions := dict(_subscription_positions(labels))):
+    if not (offsets_by_subscription_id := dict(_subscription_positions(labels))):
         return []
-    (recent,) = (await admin.list_offsets([(topic, 0)], now_ms - SUBSCRIPTION_STALLED_MS)).values()
+    (first_recent_record,) = (
+        await admin.list_offsets([(topic, 0)], now_ms - SUBSCRIPTION_STALLED_MS)
+    ).values()
     name = labels.get("name") or topic.removeprefix(SNS_PREFIX)
     return [
         StalledSubscription(
-            f"arn:aws:sns:us-east-1:123456789012:{name}:{id_}",
-            labels.get(f"subscription.{id_}.Endpoint", "").rpartition(":")[2],
+            f"arn:aws:sns:us-east-1:123456789012:{name}:{subscription_id}",
+            labels.get(f"subscription.{subscription_id}.Endpoint", "").rpartition(":")[2],
         )
-        for id_, position in positions.items()
-        if position < recent.offset
+        for subscription_id, delivery_offset in offsets_by_subscription_id.items()
+        if delivery_offset < first_recent_record.offset
     ]
 
 
@@ -54,8 +56,13 @@ def _subscription_positions(labels: Mapping[str, str]) -> Iterator[tuple[str, in
     """Yield each SNS subscription's id and delivery offset, which the SQS gateway stores in labels."""
     for key, protocol in labels.items():
         if protocol == "sqs" and (label_match := _PROTOCOL_LABEL.fullmatch(key)):
-            texts = (labels.get(f"{kind}.{label_match[2]}", "") for kind in ("owner", "delivered"))
+            label_values = (
+                labels.get(f"{label_prefix}.{label_match[2]}", "")
+                for label_prefix in ("owner", "delivered")
+            )
             if offsets := [
-                int(offset_match[0]) for offset_match in map(_OFFSET.match, texts) if offset_match
+                int(offset_match[0])
+                for offset_match in map(_OFFSET.match, label_values)
+                if offset_match
             ]:
                 yield label_match[1], max(offsets)

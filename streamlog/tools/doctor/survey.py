@@ -1,4 +1,6 @@
-"""Collects `ClusterFacts` from a cluster within a time limit, and records each failed request as a `FailedSurveyRequest`.
+"""Collects the data for the doctor's checks from a cluster, within a time limit.
+
+The result is a `ClusterFacts`, which lists each failed request as a `FailedSurveyRequest`.
 
 Invariant: no request changes the cluster.
 """
@@ -50,7 +52,10 @@ TOTAL_TIMEOUT_MS: Final = 20_000
 REQUESTS_AT_ONCE: Final = 16
 """The most concurrent requests of one kind."""
 _POLICY: Final = CallPolicy(request_timeout_ms=3_000, total_timeout_ms=3_000)
-"""The client times out before `DoctorSurvey.request` does, so the gap gets the client's specific error."""
+"""The timeouts of the doctor's client, which are shorter than that of `DoctorSurvey.request`.
+
+A failed request is therefore reported with the client's specific error, and not as a plain timeout.
+"""
 
 AnswerT = TypeVar("AnswerT")
 
@@ -78,13 +83,14 @@ class DoctorSurvey:
     async def request(self, subject: str, call: Callable[[], Awaitable[AnswerT]]) -> AnswerT | None:
         """Make one request within the time limit, and return its answer, or None if it fails.
 
-        A failure is added to `gaps` under `subject`, unless the topic, group or queue was just deleted.
+        `subject` says what is requested. A failure is recorded under it in `gaps`, the list of what could
+        not be checked, unless the topic, group or queue was just deleted.
         """
-        left_s = min(REQUEST_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
+        timeout_s = min(REQUEST_TIMEOUT_MS / 1_000, self._deadline_s - self._loop.time())
         try:
-            if left_s <= 0:
+            if timeout_s <= 0:
                 raise TimeoutError
-            async with asyncio.timeout(left_s):
+            async with asyncio.timeout(timeout_s):
                 return await call()
         except (GroupUnknown, QueueUnknown, TopicUnknown):
             pass
@@ -101,16 +107,21 @@ class DoctorSurvey:
         return None
 
     async def request_each(
-        self, kind: str, names: Iterable[str], call: Callable[[str], Awaitable[AnswerT]]
+        self,
+        subject_prefix: str,
+        names: Iterable[str],
+        send_request: Callable[[str], Awaitable[AnswerT]],
     ) -> dict[str, AnswerT]:
-        """Call `call` concurrently for each name, and return the successful answers by name."""
+        """Call `send_request` concurrently for each name, and return the successful answers by name."""
         pending_names = iter(names)
         answers = dict[str, AnswerT]()
 
         async def work() -> None:
             for name in pending_names:
                 if (
-                    answer := await self.request(f"{kind} {name}", partial(call, name))
+                    answer := await self.request(
+                        f"{subject_prefix} {name}", partial(send_request, name)
+                    )
                 ) is not None:
                     answers[name] = answer
 
@@ -150,7 +161,7 @@ class DoctorSurvey:
         """
         cluster = await self.request(CLUSTER_SUBJECT, self.admin.describe_cluster)
         if cluster is None and all(
-            gap.cause is not RequestFailureCause.RIGHTS for gap in self.gaps
+            failed_request.cause is not RequestFailureCause.RIGHTS for failed_request in self.gaps
         ):
             return ClusterFacts(self._now_ms, gaps=tuple(self.gaps))
         cluster_facts, principal = await asyncio.gather(
@@ -250,8 +261,8 @@ class DoctorSurvey:
 
     async def _find_missing_subjects(self, cluster_facts: ClusterFacts) -> list[tuple[str, str]]:
         validations_by_subject = {
-            f"{name}-{part}": (name, part)
-            for name, part in await self._find_schema_validations(cluster_facts)
+            f"{name}-{key_or_value}": (name, key_or_value)
+            for name, key_or_value in await self._find_schema_validations(cluster_facts)
         }
         listed_versions = (
             await self.request("subjects", self.admin.list_subjects)
@@ -276,26 +287,27 @@ class DoctorSurvey:
 
     async def _find_schema_validations(self, cluster_facts: ClusterFacts) -> list[tuple[str, str]]:
         """Return (topic, "key") or (topic, "value") wherever a topic validates against a schema."""
-        modes = {
+        validation_modes_by_topic = {
             topic.name: {"key": topic.key_schema_validation, "value": topic.value_schema_validation}
             for topic in cluster_facts.topics
             if not is_internal(topic.name)
         }
         topics_without_modes = [
-            name for name in modes if not modes[name]["key"]
+            name for name in validation_modes_by_topic if not validation_modes_by_topic[name]["key"]
         ]  # An older node listed them.
         topic_descriptions = await self.request_each(
             "topic", topics_without_modes, self.admin.describe_topic
         )
         for name, topic in topic_descriptions.items():
             config = {setting.key: setting.value for setting in topic.config}
-            modes[name] = {
-                part: config.get(f"{part}.schema.validation", "") for part in modes[name]
+            validation_modes_by_topic[name] = {
+                key_or_value: config.get(f"{key_or_value}.schema.validation", "")
+                for key_or_value in validation_modes_by_topic[name]
             }
         return [
             (name, part)
-            for name, parts in modes.items()
-            for part, mode in parts.items()
+            for name, modes_by_part in validation_modes_by_topic.items()
+            for part, mode in modes_by_part.items()
             if mode not in ("", "none")
         ]
 
@@ -317,11 +329,13 @@ class DoctorSurvey:
 
     async def _count_dead_letters(self, queue: str) -> int | SqsDeadLetterQueue:
         """Return a queue's number of dead letters, or its SQS dead-letter queue if it uses one."""
-        count = partial(self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True)
-        return await find_sqs_dead_letter_queue(self.admin, queue) or await count(queue)
+        count_by_dry_run = partial(
+            self.admin.redrive_dead_letters, limit=DEAD_LETTERS_MAX, validate_only=True
+        )
+        return await find_sqs_dead_letter_queue(self.admin, queue) or await count_by_dry_run(queue)
 
     async def _check_permissions(self, cluster: ClusterDescription | None) -> str:
-        """Return the user's principal, and add to `gaps` if the user may not describe everything.
+        """Return the user's principal, and record a failed request if the user may not describe everything.
 
         Listings silently omit what a user may not see, so no other request would reveal that.
         """
@@ -333,14 +347,14 @@ class DoctorSurvey:
             f"{USER_PREFIX}*",
             *(ROLE_PREFIX + role for role in identity.roles),
         }
-        for kind, subject in (
+        for resource_type, subject in (
             (ResourceType.TOPIC, "some topics"),
             (ResourceType.GROUP, "some groups and queues"),
         ):
-            check = partial(self.admin.check_access, kind)
+            check_access = partial(self.admin.check_access, resource_type)
             if (
                 cluster is None
-                or (decisions := await self.request("the user's permissions", check)) is None
+                or (decisions := await self.request("the user's permissions", check_access)) is None
             ):
                 continue
             describe_verdicts = [
@@ -349,6 +363,6 @@ class DoctorSurvey:
                 if decision.principal in own_principals and decision.operation is Operation.DESCRIBE
             ]
             if not (describe_verdicts and all(describe_verdicts)):
-                detail = f"{identity.principal} may not describe every {kind.name.lower()}"
+                detail = f"{identity.principal} may not describe every {resource_type.name.lower()}"
                 self.gaps.append(FailedSurveyRequest(subject, RequestFailureCause.RIGHTS, detail))
         return identity.principal

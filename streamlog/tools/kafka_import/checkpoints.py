@@ -1,9 +1,8 @@
-"""Stores how far the import of each partition has come, and how source offsets map to destination
-offsets.
+"""Stores the progress of each partition's import, and how Kafka's offsets map to the destination's.
 
 Checkpoints are JSON records in the topic `NAME.kafka-import`, in the partition with the same
-number. A checkpoint's timestamp is its position plus one, so the time index finds the checkpoint of
-a source offset.
+number. A checkpoint's timestamp is the next Kafka offset to copy plus one, so the time index finds
+the checkpoint of a Kafka offset.
 
 A record without a value is a fence. An importer writes a fence first, and everything else with
 conditional appends. Its predecessor therefore cannot write another checkpoint.
@@ -34,20 +33,27 @@ READ_AHEAD_BYTES: Final = 64 * 1024
 T = TypeVar("T")
 
 OffsetRuns = tuple[tuple[int, int], ...]
-"""Source offsets, as ascending half-open ranges."""
+"""A set of offsets in the Kafka partition that is imported, as ascending (start, exclusive end) pairs."""
 
 
 def consecutive_offset_ranges(offsets: Iterable[int]) -> OffsetRuns:
     """Group ascending offsets into half-open ranges of consecutive offsets."""
-    runs: list[tuple[int, int]] = []
+    offset_ranges: list[tuple[int, int]] = []
     for offset in offsets:
-        runs.append((runs.pop()[0] if runs and runs[-1][1] == offset else offset, offset + 1))
-    return tuple(runs)
+        offset_ranges.append(
+            (
+                offset_ranges.pop()[0]
+                if offset_ranges and offset_ranges[-1][1] == offset
+                else offset,
+                offset + 1,
+            )
+        )
+    return tuple(offset_ranges)
 
 
-def count_offsets_from(runs: OffsetRuns, offset: int) -> int:
-    """Return how many of the offsets in `runs` are at or after `offset`."""
-    return sum(end - max(start, offset) for start, end in runs if end > offset)
+def count_offsets_from(offset_ranges: OffsetRuns, offset: int) -> int:
+    """Return how many of the offsets in `offset_ranges` are at or after `offset`."""
+    return sum(end - max(start, offset) for start, end in offset_ranges if end > offset)
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,13 +79,19 @@ class ImportCheckpoint:
     end: int = 0
     """The end offset that the next append expects at the destination."""
     intents: tuple[AppendIntent, ...] = ()
-    """The batches that may have been sent. One of them may be stored at `end`, now or later."""
+    """The batches that the importer may have sent, but whose outcome it does not know.
+
+    One of them may be stored at the destination offset `end`, now or later.
+    """
     last_runs: OffsetRuns = ()
     """The source offsets of the batch that was copied last."""
     last_end: int = 0
-    """The destination offset after that batch."""
+    """The destination offset after the batch that was copied last."""
     maps_from: int = 0
-    """The source offset after the preceding batch. This checkpoint maps offsets from there on."""
+    """The lowest Kafka offset that this checkpoint can translate to a destination offset.
+
+    It is the Kafka offset after the second-to-last batch that was copied.
+    """
     foreign_from: int | None = None
     """The first destination offset that another producer wrote."""
     version: Literal[1] = 1
@@ -117,9 +129,9 @@ class ImportCheckpoint:
             raise ValueError("the value is not a checkpoint") from error
 
 
-def _require_type(value: Any, kind: type[T]) -> T:
-    if type(value) is not kind:
-        raise TypeError(f"{value!r} is not of type {kind.__name__}")
+def _require_type(value: Any, expected_type: type[T]) -> T:
+    if type(value) is not expected_type:
+        raise TypeError(f"{value!r} is not of type {expected_type.__name__}")
     return value
 
 
@@ -166,8 +178,9 @@ class ImportDestination:
 
 
 class CheckpointLog:
-    """Reads and writes the checkpoints of one partition. Methods raise CommandFailed and
-    ClientError.
+    """Reads and writes the import checkpoints of one partition.
+
+    The methods raise CommandFailed and ClientError.
     """
 
     def __init__(self, destination: ImportDestination, topic_partition: TopicPartition) -> None:
@@ -193,9 +206,11 @@ class CheckpointLog:
             end = start
         return None
 
-    async def find_at_source_offset(self, position: int) -> ImportCheckpoint | None:
+    async def find_at_source_offset(self, source_offset: int) -> ImportCheckpoint | None:
         """Return the oldest checkpoint whose import had reached this Kafka offset, or None."""
-        checkpoint_offset = await self._destination.offset(self._checkpoint_partition, position + 1)
+        checkpoint_offset = await self._destination.offset(
+            self._checkpoint_partition, source_offset + 1
+        )
         records = [
             record
             async for record in self._destination.read(

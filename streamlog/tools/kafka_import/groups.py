@@ -1,5 +1,4 @@
-"""Keeps a consumer group's committed offsets in step with the source, until its consumers switch
-over.
+"""Copies a consumer group's committed offsets from Kafka, until its consumers switch to streamlog.
 
 The metadata of each imported commit names both the source offset and the destination offset. A
 commit without that metadata was made by the consumer group itself.
@@ -19,7 +18,10 @@ from streamlog.tools.kafka_import.checkpoints import ImportDestination
 from streamlog.tools.kafka_import.partition_copy import PartitionImport
 
 RECOMMIT_AFTER_MS: Final = 3_600_000
-"""The age at which a commit is repeated, so that it does not expire before the switch."""
+"""The age at which an imported offset is committed again, so that it does not expire meanwhile.
+
+The offset must last until the group's consumers switch from Kafka to streamlog.
+"""
 COMMIT_OFFSETS_MAX: Final = 2_000
 """The most offsets per commit. Their metadata must fit into one request."""
 
@@ -52,18 +54,18 @@ async def import_group_offsets(
     destination: ImportDestination,
     group: str,
     source_offsets: Mapping[TopicPartition, int],
-    copies: Mapping[TopicPartition, PartitionImport],
+    partition_imports: Mapping[TopicPartition, PartitionImport],
 ) -> GroupImportState:
     """Translate a consumer group's Kafka offsets to the destination's offsets, and commit them there.
 
     Raises ClientError.
     """
     capped_offsets = {
-        partition: min(offset, copies[partition].position)
+        partition: min(offset, partition_imports[partition].position)
         for partition, offset in source_offsets.items()
     }
     try:
-        imported_offsets = await _imported_offsets(destination, group, copies)
+        imported_offsets = await _imported_offsets(destination, group, partition_imports)
         if imported_offsets is None:
             return GroupImportState.SWITCHED
         partitions_to_commit = [
@@ -74,19 +76,20 @@ async def import_group_offsets(
         for start_index in range(0, len(partitions_to_commit), COMMIT_OFFSETS_MAX):
             commit_partitions = partitions_to_commit[start_index : start_index + COMMIT_OFFSETS_MAX]
             commits: dict[tuple[str, int], OffsetAndMetadata] = {}
-            for partition, start in (
+            for partition, earliest in (
                 await destination.admin.list_offsets(commit_partitions, "earliest")
             ).items():
                 # Below the start, a consumer's reset policy might take it to the end.
                 offset = max(
-                    start.offset, await copies[partition].map_offset(capped_offsets[partition])
+                    earliest.offset,
+                    await partition_imports[partition].map_offset(capped_offsets[partition]),
                 )
                 commits[partition] = OffsetAndMetadata(
                     offset, _import_marker_metadata(offset, capped_offsets[partition])
                 )
             async with destination.client.consumer(group=group, auto_commit_ms=None) as consumer:
                 if (
-                    await _imported_offsets(destination, group, copies) is None
+                    await _imported_offsets(destination, group, partition_imports) is None
                 ):  # Mapping can take long.
                     return GroupImportState.SWITCHED
                 await consumer.commit(commits)

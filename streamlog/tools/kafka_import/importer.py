@@ -96,7 +96,7 @@ class KafkaImporter:
                     if state not in (previous_states.get(name), GroupImportState.AHEAD):
                         self._notify_user(f"group {name!r} is {state}")
 
-        await map_concurrently([records, groups], lambda loop: loop())
+        await map_concurrently([records, groups], lambda run_forever: run_forever())
 
     async def finish(self) -> None:
         """Complete the migration: copy what is left, and give the topics their final settings.
@@ -190,20 +190,23 @@ class KafkaImporter:
     async def _copy_fetched(
         self, topic_partition: TopicPartition, fetch_result: FetchedPartition, partition_count: int
     ) -> None:
-        copy = self.copies[topic_partition]
-        key = fetch_result.messages[-1].key() if fetch_result.messages else None
-        if key and default_partitioner(key) % partition_count != topic_partition.partition:
+        partition_import = self.copies[topic_partition]
+        last_record_key = fetch_result.messages[-1].key() if fetch_result.messages else None
+        if (
+            last_record_key
+            and default_partitioner(last_record_key) % partition_count != topic_partition.partition
+        ):
             self._notify_user(
                 f"{topic_partition.topic}: keys are not placed by CRC-32. Kafka's producers work as before;"
                 " native producers need the same partitioner, which in Java is murmur2"
             )
-        await copy.copy_messages(fetch_result.messages)
-        copy.advance_position(fetch_result.end)
+        await partition_import.copy_messages(fetch_result.messages)
+        partition_import.advance_position(fetch_result.end)
         if fetch_result.out_of_range:
             start = (await self._source.start_offsets([topic_partition]))[topic_partition]
-            if start <= copy.position:
+            if start <= partition_import.position:
                 raise self._source_truncated_error(topic_partition)
-            copy.skip_deleted(start)
+            partition_import.skip_deleted(start)
             self._source.assign({topic_partition: start}, again=True)
 
     def _source_truncated_error(self, topic_partition: TopicPartition) -> CommandFailed:
@@ -219,10 +222,10 @@ class KafkaImporter:
         This runs between reading records and writing them, because librdkafka keeps reading from a new
         topic that has the same name.
         """
-        now = await self._source.topic(topic)
-        if now.identity != self._plans[topic].source_topic.identity:
+        current_topic = await self._source.topic(topic)
+        if current_topic.identity != self._plans[topic].source_topic.identity:
             raise start_over_error(topic, f"{topic} was recreated at the source")
-        return now.partitions
+        return current_topic.partitions
 
     async def _refresh_and_checkpoint(self) -> None:
         await map_concurrently(self._plans, self._refresh_topic)
@@ -246,11 +249,11 @@ class KafkaImporter:
                 initial_checkpoint = ImportCheckpoint(
                     plan.source_topic.identity, topic_id, start_offsets[partition]
                 )
-                copy = PartitionImport(
+                partition_import = PartitionImport(
                     self._destination, partition, initial_checkpoint, self._tolerated_problems
                 )
-                await copy.take_over()
-                return copy
+                await partition_import.take_over()
+                return partition_import
 
             self.copies.update(await map_concurrently(new_partitions, take_over))
             self._source.assign(

@@ -1,8 +1,8 @@
-"""Copies each record of a partition once, and maps source offsets to destination offsets.
+"""Copies each record of a Kafka partition once, and maps Kafka's offsets to destination offsets.
 
-Invariant: a batch is appended only after a checkpoint names it, and only at that checkpoint's
-`end`. So `end` is followed by nothing, by one of the checkpoint's intents, or by another producer's
-records.
+Invariant: a batch is appended only after a checkpoint names it in `intents`, and only at that
+checkpoint's `end` offset. So at `end`, the destination has either nothing, one of the batches that
+the checkpoint names, or another producer's records.
 """
 
 from __future__ import annotations
@@ -35,7 +35,10 @@ BATCH_BYTES: Final = 512 * 1024
 """The size limit of a batch. A larger record gets a batch of its own."""
 BATCH_RECORDS: Final = 8_192
 INTENTS_MAX: Final = 8
-"""The most intents per checkpoint. Each comes from an importer whose append may still arrive."""
+"""The most batches with an unknown outcome that one import checkpoint lists.
+
+Each comes from an importer whose append may still arrive.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,8 +63,8 @@ class _FetchedRecord(NamedTuple):
 def _encode_record(
     key: bytes | None, value: bytes | None, timestamp_ms: int, headers: Any
 ) -> bytes:
-    fields = encode_headers(headers) if headers else b""
-    return encode_record(key, value, timestamp_field(timestamp_ms), fields)
+    encoded_headers = encode_headers(headers) if headers else b""
+    return encode_record(key, value, timestamp_field(timestamp_ms), encoded_headers)
 
 
 class PartitionImport:
@@ -139,9 +142,9 @@ class PartitionImport:
             size_bytes += len(encoded_record)
         await self._append(batch)
 
-    def advance_position(self, position: int) -> None:
+    def advance_position(self, source_offset: int) -> None:
         """Record that nothing is left to copy before this source offset."""
-        self._state = replace(self._state, position=max(self.position, position))
+        self._state = replace(self._state, position=max(self.position, source_offset))
 
     def skip_deleted(self, start: int) -> None:
         """Skip the records that Kafka deleted before they were copied, and continue at offset `start`.
@@ -249,27 +252,27 @@ class PartitionImport:
             self._mark_copied(*intent_and_end)
         return intent_and_end is not None
 
-    def _mark_copied(self, intent: AppendIntent, end: int) -> None:
-        previous_runs = self._state.last_runs
+    def _mark_copied(self, intent: AppendIntent, destination_end_offset: int) -> None:
+        previous_offset_ranges = self._state.last_runs
         self._state = replace(
             self._state,
-            end=end,
+            end=destination_end_offset,
             intents=(),
             last_runs=intent.runs,
-            last_end=end,
-            maps_from=previous_runs[-1][1] if previous_runs else 0,
+            last_end=destination_end_offset,
+            maps_from=previous_offset_ranges[-1][1] if previous_offset_ranges else 0,
         )
         self.advance_position(intent.runs[-1][1])
 
-    def _skip_foreign_records(self, end: int) -> None:
+    def _skip_foreign_records(self, destination_end_offset: int) -> None:
         """Continue the import after records that another producer wrote to the destination partition.
 
         Raises CommandFailed unless the user gave `--allow-mixed`.
         """
         state = self._state
-        if end < state.end:
+        if destination_end_offset < state.end:
             raise CommandFailed(
-                f"{self._partition_label} ends at {end} here, but was copied up to {state.end}: it lost records,"
+                f"{self._partition_label} ends at {destination_end_offset} here, but was copied up to {state.end}: it lost records,"
                 " as by a forced recovery. Delete the topic here, and import it again"
             )
         if not self._tolerated_problems.allow_mixed:
@@ -282,7 +285,9 @@ class PartitionImport:
             f"{self._partition_label} is mixed with others' records from offset {first_foreign_offset} on; no group is moved"
             " beyond that"
         )
-        self._state = replace(state, end=end, intents=(), foreign_from=first_foreign_offset)
+        self._state = replace(
+            state, end=destination_end_offset, intents=(), foreign_from=first_foreign_offset
+        )
 
     def _skip_invalid_record(self, offset: int, error: BaseException) -> None:
         record_label = f"offset {offset} of {self._partition_label}"

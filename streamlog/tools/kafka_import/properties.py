@@ -1,5 +1,4 @@
-"""Reads TLS and SASL settings for librdkafka from a properties file of kcat or of Kafka's Java
-tools.
+"""Reads TLS and SASL settings for librdkafka from a properties file of kcat or Kafka's Java tools.
 
 Other properties are ignored, because an application's `group.id` or `isolation.level` would do
 harm.
@@ -24,7 +23,9 @@ _SECURITY_KEY_PREFIXES: Final = (
     "client.id",
     "client.rack",
 )
-_JAVA_ONLY: Final = re.compile(r"ssl\.(protocol|enabled\.protocols|truststore\..*)|.*\.type")
+_JAVA_ONLY_KEY_PATTERN: Final = re.compile(
+    r"ssl\.(protocol|enabled\.protocols|truststore\..*)|.*\.type"
+)
 _LIBRDKAFKA_NAMES: Final = {
     "ssl.truststore.location": "ssl.ca.location",
     "ssl.truststore.certificates": "ssl.ca.pem",
@@ -32,7 +33,7 @@ _LIBRDKAFKA_NAMES: Final = {
     "ssl.keystore.key": "ssl.key.pem",
 }
 _SECRET: Final = re.compile(r"password|secret|passphrase|key\.pem")
-_NEVER_QUOTED: Final = re.compile(
+_KEYS_THAT_FORBID_QUOTES: Final = re.compile(
     r"security\.protocol|sasl\.(mechanisms?|username)|ssl\..*\.location"
 )
 _ESCAPES: Final = {"n": "\n", "r": "\r", "t": "\t"}
@@ -54,8 +55,8 @@ def security_settings(path: Path) -> dict[str, str]:
         for key in properties
         if key.startswith(_SECURITY_KEY_PREFIXES)
     }
-    if jaas := security_properties.pop("sasl.jaas.config", ""):
-        security_properties |= _parse_jaas_login(jaas)
+    if jaas_config := security_properties.pop("sasl.jaas.config", ""):
+        security_properties |= _parse_jaas_login(jaas_config)
     if security_properties.get("ssl.endpoint.identification.algorithm") == "":
         security_properties["ssl.endpoint.identification.algorithm"] = "none"
     store_path = properties.get("ssl.truststore.location")
@@ -81,7 +82,7 @@ def security_settings(path: Path) -> dict[str, str]:
     settings = {
         key: _wrap_pem_lines(value) if key.endswith(".pem") else value
         for key, value in security_properties.items()
-        if not _JAVA_ONLY.fullmatch(key)
+        if not _JAVA_ONLY_KEY_PATTERN.fullmatch(key)
     }
     if any(map(_SECRET.search, settings)):
         read_and_decode(bytes, OPTION, path, secret=True)
@@ -100,7 +101,12 @@ def _refuse_quotes(path: Path, properties: dict[str, str]) -> None:
             raise ValueError(
                 f'{key} in {path} has curly quotes; replace them with straight ones (")'
             )
-        if _NEVER_QUOTED.fullmatch(key) and value and value[0] in QUOTES and value[-1] in QUOTES:
+        if (
+            _KEYS_THAT_FORBID_QUOTES.fullmatch(key)
+            and value
+            and value[0] in QUOTES
+            and value[-1] in QUOTES
+        ):
             raise ValueError(f"{key} in {path} is in quotes; a properties file takes none")
 
 
@@ -124,8 +130,8 @@ def _wrap_pem_lines(text: str) -> str:
     return "\n".join(re.findall(r"-----[A-Z0-9 ]+-----|[\w+/=]{1,64}", text)) + "\n"
 
 
-def _parse_jaas_login(jaas: str) -> dict[str, str]:
-    option_matches = re.findall(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|.)*?)\2|([^\s;]+))""", jaas)
+def _parse_jaas_login(jaas_config: str) -> dict[str, str]:
+    option_matches = re.findall(r"""(\w+)\s*=\s*(?:(["'])((?:\\.|.)*?)\2|([^\s;]+))""", jaas_config)
     options = {
         name: _unescape(quoted_value) or unquoted_value
         for name, _, quoted_value, unquoted_value in option_matches

@@ -50,14 +50,14 @@ class PlannedImport:
 
 @asynccontextmanager
 async def plan_import(
-    request: ImportRequest, connection: Mapping[str, Any], policy: CallPolicy
+    request: ImportRequest, client_options: Mapping[str, Any], policy: CallPolicy
 ) -> AsyncIterator[PlannedImport]:
     """Connect to both clusters and yield a planned import. The connections last until the block ends.
 
-    `connection` holds the client's arguments for the destination. The timeouts of `policy` apply only
+    `client_options` holds the client's arguments for the destination. The timeouts of `policy` apply only
     while planning. Raises CommandFailed or ClientError.
     """
-    async with Admin(**connection, policy=policy) as admin:
+    async with Admin(**client_options, policy=policy) as admin:
         cluster_id = (await admin.describe_cluster()).cluster_id
     planning_timeout_ms = policy.total_timeout_ms
     outage_policy = replace(
@@ -72,7 +72,7 @@ async def plan_import(
                 EXIT_USAGE,
             )
         await source.check_topics_exist(request.topics)
-        async with Client(**connection, policy=policy) as client:
+        async with Client(**client_options, policy=policy) as client:
             destination = ImportDestination(client, planning_timeout_ms)
             plans_by_topic = await map_concurrently(
                 request.topics,
@@ -80,7 +80,7 @@ async def plan_import(
                     source, destination, name, request.settings, request.replication_factor
                 ),
             )
-        async with Client(**connection, policy=outage_policy) as client:
+        async with Client(**client_options, policy=outage_policy) as client:
             destination = ImportDestination(client, OUTAGE_TIMEOUT_MS)
             plans = list(plans_by_topic.values())
             importer = KafkaImporter(source, destination, plans, request.groups, request.tolerance)

@@ -19,7 +19,7 @@ from streamlog.model.settings.kafka_topic import (
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, CLEANUP_POLICY, YEAR_MS, TopicConfig
 
 _COPY_RETENTION: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
-"""The nearly endless retention during the copy.
+"""The nearly unlimited retention settings that an imported topic has while it is being copied.
 
 A later run can distinguish these values from a user's own, which it could not with "unlimited".
 """
@@ -32,7 +32,10 @@ _ACCEPT_ALL_SETTINGS: Final = {
 """The settings that make the topic accept every record during the copy."""
 _COPY_SETTINGS: Final = _COPY_RETENTION | _ACCEPT_ALL_SETTINGS
 _TUNING_PREFIXES: Final = ("segment.", "compression.")
-"""The prefixes of settings that get streamlog's default if the source has Kafka's default."""
+"""The prefixes of Kafka's tuning settings, which are copied only if they are not Kafka's defaults.
+
+Otherwise the imported topic gets streamlog's default.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,7 +49,7 @@ class ImportedSettings:
 
 
 def translate_settings(
-    values: Mapping[str, str],
+    source_settings: Mapping[str, str],
     non_default_names: Collection[str],
     overrides: Mapping[str, str],
     destination_settings: Mapping[str, str],
@@ -56,7 +59,7 @@ def translate_settings(
     """Translate the settings of a source topic.
 
     Args:
-        values: The settings in effect at the source, by Kafka's names.
+        source_settings: The settings in effect at the source, by Kafka's names.
         non_default_names: The names of those that are not Kafka's defaults.
         overrides: The settings from the command line, which override all others.
         destination_settings: The settings that the destination topic has set, which override the source's.
@@ -66,49 +69,59 @@ def translate_settings(
     final_settings = {key: TopicConfig().value_text(key) for key in _COPY_SETTINGS}
     # If the source's value cannot be translated, these two must not become stricter.
     final_settings |= {"retention.ms": "-1", "max.batch.bytes": str(BATCH_BYTES_MAX)}
-    policy = values.get(CLEANUP_POLICY, "delete")
+    cleanup_policy = source_settings.get(CLEANUP_POLICY, "delete")
     should_compact = (
-        can_compact and "compact" in policy and "compact" in overrides.get(CLEANUP_POLICY, policy)
+        can_compact
+        and "compact" in cleanup_policy
+        and "compact" in overrides.get(CLEANUP_POLICY, cleanup_policy)
     )
     # The source's policy waits for the end, because a resumed copy compares the records it stored.
     compaction_settings = (
-        overrides_from_kafka_settings({CLEANUP_POLICY: policy}, replication_factor)
+        overrides_from_kafka_settings({CLEANUP_POLICY: cleanup_policy}, replication_factor)
         if should_compact
         else {}
     )
     uncopied_settings = []
-    for name, text in sorted(values.items()):
+    for name, setting_value in sorted(source_settings.items()):
         if name == CLEANUP_POLICY or name in CLEANER_SETTINGS:
             if name in non_default_names and should_compact:
                 compaction_settings |= overrides_from_kafka_prefixed(
-                    kafka_prefixed_overrides({name: text}), CLEANER_SETTINGS
+                    kafka_prefixed_overrides({name: setting_value}), CLEANER_SETTINGS
                 )
-            elif name in non_default_names and text != "delete":
-                uncopied_settings.append(f"{name}={text}")
+            elif name in non_default_names and setting_value != "delete":
+                uncopied_settings.append(f"{name}={setting_value}")
         elif (
             name in TIER_SETTINGS
         ):  # Whether to use the destination's store is the operator's choice.
             is_set = (
-                name in non_default_names and name not in overrides and text not in {"false", "-2"}
+                name in non_default_names
+                and name not in overrides
+                and setting_value not in {"false", "-2"}
             )
-            uncopied_settings += [f"{name}={text}"] if is_set else []
+            uncopied_settings += [f"{name}={setting_value}"] if is_set else []
         elif name in non_default_names or (
             name in NATIVE_KEY_BY_KAFKA_NAME and not name.startswith(_TUNING_PREFIXES)
         ):
             try:
-                final_settings |= overrides_from_kafka_settings({name: text}, replication_factor)
+                final_settings |= overrides_from_kafka_settings(
+                    {name: setting_value}, replication_factor
+                )
             except StreamlogError:
-                uncopied_settings.append(f"{name}={text}")
+                uncopied_settings.append(f"{name}={setting_value}")
             else:
                 uncopied_settings += (
-                    [f"{name}={text}"] if is_kafka_setting_ignored(name, text) else []
+                    [f"{name}={setting_value}"]
+                    if is_kafka_setting_ignored(name, setting_value)
+                    else []
                 )
     notes = [f"settings not copied: {' '.join(uncopied_settings)}"] if uncopied_settings else []
     unlimited_keys = []
     if should_compact:
         notes.append("the source's compaction applies from --finish on")
-    elif policy != "delete":
-        unlimited_keys = ["retention.bytes"] if "delete" in policy else list(_COPY_RETENTION)
+    elif cleanup_policy != "delete":
+        unlimited_keys = (
+            ["retention.bytes"] if "delete" in cleanup_policy else list(_COPY_RETENTION)
+        )
         final_settings |= dict.fromkeys(unlimited_keys, "-1")
         notes.append(
             f"it is not compacted here, so it needs unlimited {' and '.join(unlimited_keys)}"

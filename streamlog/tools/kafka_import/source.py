@@ -1,5 +1,6 @@
-"""Reads the source Kafka cluster through librdkafka. It joins no consumer group and commits
-nothing.
+"""Reads from the Kafka cluster that is being imported, through librdkafka.
+
+It joins no consumer group, and commits nothing.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ kafka_admin: Any = admin  # Its type annotations lack half of its public names.
 TIMEOUT_S: Final = 15
 METADATA_TIMEOUT_S: Final = 3
 PAUSE_S: Final = 0.2
-"""The duration of a poll, and the pause before a call is repeated."""
+"""How long one poll of the Kafka consumer lasts, and how long to pause before retrying a failed call."""
 POLL_BYTES_MAX: Final = 16 * 1024 * 1024
 _TEMPORARY_ERRORS: Final = frozenset(
     {
@@ -54,8 +55,9 @@ class SourceTopic(NamedTuple):
     """The identity and the partition count of a topic in the Kafka cluster that is imported."""
 
     identity: str
-    """An id that changes when the topic is recreated. Before Kafka 2.8 it identifies only the
-    cluster.
+    """An id that changes when the Kafka topic is recreated.
+
+    Before Kafka 2.8, it identifies only the cluster.
     """
     partitions: int
 
@@ -173,15 +175,16 @@ class KafkaSource:
     async def end_offsets(
         self, partitions: Collection[TopicPartition], *, stable: bool = True
     ) -> Offsets:
-        """Return the end offsets. With `stable`, a partition ends where its first open transaction
-        begins.
+        """Return the end offsets of the Kafka partitions.
+
+        With `stable`, a partition ends where its first open transaction begins.
         """
         return await self._list_offsets(partitions, kafka_admin.OffsetSpec.latest(), stable=stable)
 
     async def _list_offsets(
-        self, partitions: Collection[TopicPartition], spec: Any, *, stable: bool
+        self, partitions: Collection[TopicPartition], offset_spec: Any, *, stable: bool
     ) -> Offsets:
-        specs = {kafka.TopicPartition(*partition): spec for partition in partitions}
+        specs = {kafka.TopicPartition(*partition): offset_spec for partition in partitions}
         isolation_level = kafka.IsolationLevel["READ_COMMITTED" if stable else "READ_UNCOMMITTED"]
         response = await self._call_admin(
             "offsets", self._admin.list_offsets, specs, isolation_level=isolation_level
@@ -198,8 +201,10 @@ class KafkaSource:
     async def committed(self, group: str) -> Offsets:
         """Return a consumer group's committed offsets in all topics."""
         groups = [kafka.ConsumerGroupTopicPartitions(group)]
-        call = self._admin.list_consumer_group_offsets
-        (response,) = await self._call_admin(f"the offsets of group {group!r}", call, groups)
+        list_group_offsets = self._admin.list_consumer_group_offsets
+        (response,) = await self._call_admin(
+            f"the offsets of group {group!r}", list_group_offsets, groups
+        )
         return {
             _to_topic_partition(partition): partition.offset
             for partition in response.topic_partitions
@@ -207,9 +212,7 @@ class KafkaSource:
         }
 
     async def reads(self, group: str, topics: Collection[str]) -> bool:
-        """Return whether a consumer group reads one of the topics, or may do so after its current
-        rebalance.
-        """
+        """Return whether a Kafka consumer group reads one of the topics, or may do so after its rebalance."""
         (response,) = await self._call_admin(
             f"group {group!r}", self._admin.describe_consumer_groups, [group]
         )
@@ -263,16 +266,17 @@ class KafkaSource:
         }
 
     async def _call_admin(
-        self, subject: str, call: Callable[..., Any], *arguments: Any, **options: Any
+        self, subject: str, admin_method: Callable[..., Any], *arguments: Any, **options: Any
     ) -> list[Any]:
-        """Make an admin call, retry it on temporary errors, and return the result of each of its
-        futures.
+        """Make an admin call to Kafka, and return the result of each future that the call returns.
+
+        The call is retried after temporary errors. `subject` says what is requested, for messages.
         """
-        self._pending_calls.append(entry := (time.monotonic(), subject))
+        self._pending_calls.append(pending_call := (time.monotonic(), subject))
         try:
             while True:
                 self._admin.poll(0)  # Otherwise its errors pile up.
-                future_or_futures = call(*arguments, request_timeout=TIMEOUT_S, **options)
+                future_or_futures = admin_method(*arguments, request_timeout=TIMEOUT_S, **options)
                 futures = (
                     [future_or_futures]
                     if isinstance(future_or_futures, Future)
@@ -295,7 +299,7 @@ class KafkaSource:
                     )
                     await asyncio.wrap_future(refresh)
         finally:
-            self._pending_calls.remove(entry)
+            self._pending_calls.remove(pending_call)
 
     def _to_command_failure(self, subject: str, error: KafkaError) -> CommandFailed:
         message = f"Kafka at {self.addresses} did not return {subject}: {error.str()}"

@@ -35,9 +35,9 @@ class TopicImportPlan:
     """The number of source offsets that are left to copy."""
 
 
-def partitions_of(topic: str, partitions: int) -> list[TopicPartition]:
+def partitions_of(topic: str, partition_count: int) -> list[TopicPartition]:
     """Return a `TopicPartition` for each partition of a topic with this many partitions."""
-    return [TopicPartition(topic, number) for number in range(partitions)]
+    return [TopicPartition(topic, partition_id) for partition_id in range(partition_count)]
 
 
 def start_over_error(topic: str, reason: str) -> CommandFailed:

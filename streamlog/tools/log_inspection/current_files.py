@@ -42,7 +42,10 @@ class FileToDump:
     path: Path
     start_offset: int = 0
     start_position: int = 0
-    """The lower bound as a position in the Raft log. It is 0 for a file of a history."""
+    """The position in the Raft log below which this file's batches are left out of the dump.
+
+    It is 0 for a file of a history.
+    """
 
 
 def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[FileToDump]:
@@ -101,44 +104,54 @@ class _CurrentFileFinder:
 
         `segments` are the files in the log's `directory`.
         """
-        root = directory.parent.parent.parent
+        data_directory = directory.parent.parent.parent
         group = self._recovered_group_of(directory)
         history_expectation = expected_history(group) if group else None
-        history = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
-        if not history.is_dir() and not (
+        history_path = directory.parent / f"{directory.name}{HISTORY_SUFFIX}"
+        if not history_path.is_dir() and not (
             history_expectation and history_expectation.order.defines_partition_start
         ):
             return list(map(FileToDump, segments))
-        if group and directory != root / log_directory(
+        if group and directory != data_directory / log_directory(
             group.replay.group_id, group.replay.generation
         ):
             return []
-        manifest = _load_manifest(history, history_expectation)
-        start = max(manifest.start, history_expectation.order.start if history_expectation else 0)
-        position = max(manifest.end, history_expectation.log_start if history_expectation else 0)
+        manifest = _load_manifest(history_path, history_expectation)
+        start_offset = max(
+            manifest.start, history_expectation.order.start if history_expectation else 0
+        )
+        start_position = max(
+            manifest.end, history_expectation.log_start if history_expectation else 0
+        )
         cleaned_paths = (
-            history / cleaned_segment_path(info) for info in manifest.files if info.end > start
+            history_path / cleaned_segment_path(info)
+            for info in manifest.files
+            if info.end > start_offset
         )
         return [
-            *(FileToDump(path, start) for path in cleaned_paths),
-            *(FileToDump(path, start, position) for path in segments),
+            *(FileToDump(path, start_offset) for path in cleaned_paths),
+            *(FileToDump(path, start_offset, start_position) for path in segments),
         ]
 
     def _recovered_group_of(self, directory: Path) -> RecoveredGroup | None:
-        groups = directory.parent.parent
+        groups_directory = directory.parent.parent
         group_id = parse_group_directory(directory.parent.name)
-        if groups.name != GROUPS_DIRECTORY or group_id is None:
+        if groups_directory.name != GROUPS_DIRECTORY or group_id is None:
             return None
-        if (root := groups.parent) not in self._groups_by_data_directory:
-            self._groups_by_data_directory[root] = asyncio.run(_recover_groups(root))
-        return self._groups_by_data_directory[root].get(group_id)
+        if (data_directory := groups_directory.parent) not in self._groups_by_data_directory:
+            self._groups_by_data_directory[data_directory] = asyncio.run(
+                _recover_groups(data_directory)
+            )
+        return self._groups_by_data_directory[data_directory].get(group_id)
 
 
 async def _recover_groups(root: Path) -> dict[int, RecoveredGroup]:
     """Simulate a node's recovery, and return its Raft groups by id, or {} if it would not start."""
-    node = await check_node_identity(OverlayDisk(root, _ignore_progress), FileFindings())
+    node_identity = await check_node_identity(OverlayDisk(root, _ignore_progress), FileFindings())
     recovery_result, _ = (
-        await recover_in_memory(root, node, _ignore_progress) if node else (None, "")
+        await recover_in_memory(root, node_identity, _ignore_progress)
+        if node_identity
+        else (None, "")
     )
     return (
         {group.replay.group_id: group for group in recovery_result.groups}
@@ -147,24 +160,26 @@ async def _recover_groups(root: Path) -> dict[int, RecoveredGroup]:
     )
 
 
-def _load_manifest(history: Path, history_expectation: ExpectedHistory | None) -> HistoryManifest:
+def _load_manifest(
+    history_path: Path, history_expectation: ExpectedHistory | None
+) -> HistoryManifest:
     """Read the manifest that lists a log's cleaned files. Raises CommandFailed if it is unusable.
 
     Return an empty manifest if none is needed, because the Raft log still has all records.
     """
     manifest = None
     problem = ""
-    if history.is_dir():
+    if history_path.is_dir():
         try:
             manifest = asyncio.run(
                 read_manifest(
-                    OverlayDisk(history, _ignore_progress), ".", None, history_expectation
+                    OverlayDisk(history_path, _ignore_progress), ".", None, history_expectation
                 )
             )
         except (DamagedFile, OSError) as error:
             problem = file_error_text(error)
     if problem := history_expectation.describe_gap(manifest) if history_expectation else problem:
-        raise CommandFailed(f"{history / MANIFEST}: {problem}. Add --all to print every file.")
+        raise CommandFailed(f"{history_path / MANIFEST}: {problem}. Add --all to print every file.")
     return manifest or HistoryManifest()
 
 

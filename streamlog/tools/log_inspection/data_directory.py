@@ -46,7 +46,7 @@ from streamlog.tools.log_inspection.finding import (
     LOST_REPLICA_ADVICE,
     NEWER_VERSION_ADVICE,
     ONLY_COPY_ADVICE,
-    ONLY_HISTORY_ADVICE,
+    ONLY_REPLICA_HISTORY_DAMAGE_ADVICE,
     REPLACE_NODE_ADVICE,
     FileCheckStatus,
     FileFindings,
@@ -102,7 +102,9 @@ class DataDirectoryCheck:
     def __init__(
         self, root: Path, on_read: Callable[[int], None], on_progress: Callable[[str], None]
     ) -> None:
-        """Call `on_read` with each number of bytes read, and `on_progress` with the name of each
+        """Prepare to check the data directory `root`.
+
+        `on_read` is called with the number of bytes of each read, and `on_progress` with the name of each
         step.
         """
         self._root = root
@@ -115,23 +117,27 @@ class DataDirectoryCheck:
         """Check all files, and return the findings. Raises CommandFailed if permissions are missing."""
         findings = self._findings
         self._on_progress("the node's files")
-        node = await check_node_identity(self._disk, findings)
-        state = await check_local_state(self._disk, node, findings)
-        checkpoints = await check_checkpoints(self._root, self._on_bytes_read, node, findings)
+        node_identity = await check_node_identity(self._disk, findings)
+        node_local_state = await check_local_state(self._disk, node_identity, findings)
+        checkpoints = await check_checkpoints(
+            self._root, self._on_bytes_read, node_identity, findings
+        )
         has_crashed = await self._check_top_level_files()
         self._on_progress("the journal")
-        recovery_result, refusal = (
-            await recover_in_memory(self._root, node, self._on_bytes_read) if node else (None, "")
+        recovery_result, refusal_reason = (
+            await recover_in_memory(self._root, node_identity, self._on_bytes_read)
+            if node_identity
+            else (None, "")
         )
-        journal_id = node.directory_id if node is not None else None
-        journal = JournalCheck(self._disk, journal_id, checkpoints, recovery_result, findings)
-        await journal.check(running=has_crashed)
-        if node is not None and recovery_result is not None:
-            await self._check_logs(node, recovery_result, state)
+        journal_id = node_identity.directory_id if node_identity is not None else None
+        journal_check = JournalCheck(self._disk, journal_id, checkpoints, recovery_result, findings)
+        await journal_check.check(running=has_crashed)
+        if node_identity is not None and recovery_result is not None:
+            await self._check_logs(node_identity, recovery_result, node_local_state)
         else:
             await self._check_logs_without_recovery()
-        if refusal and not findings.has_damage():
-            findings.add_node_file_damage(".", f"the node would not start: {refusal}")
+        if refusal_reason and not findings.has_damage():
+            findings.add_node_file_damage(".", f"the node would not start: {refusal_reason}")
         return findings
 
     async def _check_top_level_files(self) -> bool:
@@ -150,7 +156,10 @@ class DataDirectoryCheck:
     # Logs, as recovery finds them.
 
     async def _check_logs(
-        self, node: DataDirectoryIdentity, recovery_result: RecoveryResult, state: LocalState | None
+        self,
+        node_identity: DataDirectoryIdentity,
+        recovery_result: RecoveryResult,
+        state: LocalState | None,
     ) -> None:
         if state is not None:
             self._check_metadata_replica(recovery_result, state)
@@ -162,9 +171,9 @@ class DataDirectoryCheck:
                 self._findings.note(
                     group_directory(group_id), "was being deleted", FileCheckStatus.NORMAL
                 )
-        for number, group in enumerate(recovery_result.groups, 1):
-            self._on_progress(f"log {number} of {len(recovery_result.groups)}")
-            await self._check_log(node, group)
+        for log_number, group in enumerate(recovery_result.groups, 1):
+            self._on_progress(f"log {log_number} of {len(recovery_result.groups)}")
+            await self._check_log(node_identity, group)
 
     def _check_metadata_replica(self, recovery_result: RecoveryResult, state: LocalState) -> None:
         metadata_creations = [
@@ -188,7 +197,7 @@ class DataDirectoryCheck:
             )
             self._findings.add_damage(local_state.PATH, description, REPLACE_NODE_ADVICE)
 
-    async def _check_log(self, node: DataDirectoryIdentity, group: RecoveredGroup) -> None:
+    async def _check_log(self, node_identity: DataDirectoryIdentity, group: RecoveredGroup) -> None:
         replay = group.replay
         findings = FileFindings()
         directory = group_directory(replay.group_id)
@@ -198,7 +207,7 @@ class DataDirectoryCheck:
             findings.note(f"{directory}/{name}", description, FileCheckStatus.NORMAL)
         advice = _log_damage_advice(replay)
         if replay.damage is None:
-            log_expectation = expected_log(replay, node.cluster_id, advice)
+            log_expectation = expected_log(replay, node_identity.cluster_id, advice)
             await self._check_snapshot(replay, log_expectation, findings)
             segment_directory = log_directory(replay.group_id, replay.generation)
             findings += await LogCheck(
@@ -210,7 +219,7 @@ class DataDirectoryCheck:
                 self._on_bytes_read,
                 identity=log_expectation.identity,
                 known=expected_history(group),
-                advice=ONLY_HISTORY_ADVICE if advice == ONLY_COPY_ADVICE else advice,
+                advice=ONLY_REPLICA_HISTORY_DAMAGE_ADVICE if advice == ONLY_COPY_ADVICE else advice,
             ).check()
         description = (
             f"group {replay.group_id} (topic {topic_id_for_frames(replay.creation)}, partition "
@@ -282,7 +291,7 @@ class RecoveryOutcome(NamedTuple):
 
 
 async def recover_in_memory(
-    root: Path, node: DataDirectoryIdentity, on_read: Callable[[int], None]
+    root: Path, node_identity: DataDirectoryIdentity, on_read: Callable[[int], None]
 ) -> RecoveryOutcome:
     """Simulate the crash recovery of a node's next start, without changing its files.
 
@@ -291,9 +300,13 @@ async def recover_in_memory(
     disk = OverlayDisk(root, on_read)
     resources = SegmentResources.create(disk, RealClock())
     codec = BatchEntryCodec()
-    logs = SegmentLogFactory(resources, node.cluster_id, codec, lambda _: SegmentSettings())
+    segment_log_factory = SegmentLogFactory(
+        resources, node_identity.cluster_id, codec, lambda _: SegmentSettings()
+    )
     try:
-        recovery_result = await StoreRecovery(disk, node.directory_id, logs).run()
+        recovery_result = await StoreRecovery(
+            disk, node_identity.directory_id, segment_log_factory
+        ).run()
     except StorageFailed as error:
         return RecoveryOutcome(None, error.cause)
     except OSError as error:

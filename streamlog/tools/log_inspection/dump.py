@@ -27,55 +27,60 @@ from streamlog.v1 import batch_pb2
 def dump_file(file: FileToDump, *, records: bool) -> Iterator[str | dict[str, Any]]:
     """Yield a heading for a segment file, and then a JSON-ready dict for each of its batches.
 
-    Records below the lower bounds in `file` are left out, but control batches are not. Raises
+    Records before `file.start_position` or `file.start_offset` are left out, but control batches
+    are not. With `records`, each dict also lists the keys and values of its batch. Raises
     CommandFailed at the first damage.
     """
     path = file.path
     try:
         segment = SegmentBatchReader(path)
-        identity, start = segment.info.identity, position_text(segment.end, segment.slot_bits)
+        identity, start_text = segment.info.identity, position_text(segment.end, segment.slot_bits)
         yield (
             f"group {identity.group_id}, topic {identity.topic_id}, partition {identity.partition},"
-            f" from {start}"
+            f" from {start_text}"
         )
         for batch in segment.batches():
             header = batch.header
-            base, end = header.raft_positions()
-            is_gone = end <= file.start_position or header.end_offset <= file.start_offset
-            if is_gone and not header.control:
+            base_position, end_position = header.raft_positions()
+            is_below_log_start = (
+                end_position <= file.start_position or header.end_offset <= file.start_offset
+            )
+            if is_below_log_start and not header.control:
                 continue
-            line: dict[str, Any] = {
+            batch_json: dict[str, Any] = {
                 "position": batch.position,
                 "bytes": header.frame_bytes,
                 "base_offset": header.base_offset,
-                "end_offset": end >> header.slot_bits,
+                "end_offset": end_position >> header.slot_bits,
                 "term": header.term,
                 "records": header.record_count,
                 "control": header.control,
                 "max_timestamp_ms": header.max_timestamp_ms,
             }
             if header.slot_bits:
-                line["log_positions"] = [base, end]
+                batch_json["log_positions"] = [base_position, end_position]
             if header.version == KAFKA_FORMAT_VERSION:
-                line["format"] = "kafka"
+                batch_json["format"] = "kafka"
             if header.has_producer:
-                line["producer"] = [
+                batch_json["producer"] = [
                     header.producer_id,
                     header.producer_epoch,
                     header.base_sequence,
                 ]
             if header.format_and_flags & TRANSACTIONAL and not header.control:
-                line["transactional"] = True
+                batch_json["transactional"] = True
             if header.control and (event := _transaction_event(batch.payload)) is not None:
-                line["transaction"] = event
+                batch_json["transaction"] = event
             if (order := cleaning_order_in_frame(header, batch.frame, 0)) is not None:
-                line["order"] = _cleaning_order_json(order, header.slot_bits)
+                batch_json["order"] = _cleaning_order_json(order, header.slot_bits)
             if records and not header.control:
-                values = _records_json(header, batch.payload, identity.group_id == METADATA_GROUP)
-                line["values"] = [
-                    record for record in values if record["offset"] >= file.start_offset
+                record_dicts = _records_json(
+                    header, batch.payload, identity.group_id == METADATA_GROUP
+                )
+                batch_json["values"] = [
+                    record for record in record_dicts if record["offset"] >= file.start_offset
                 ]
-            yield line
+            yield batch_json
     except (DamagedSegment, DecodeError) as error:
         raise CommandFailed(f"{path}: {error}") from error
     except OSError as error:
@@ -142,14 +147,14 @@ def _records_json(header: BatchHeader, payload: bytes, is_metadata: bool) -> lis
     ]
 
 
-def _without_secrets(value: bytes) -> bytes:
+def _without_secrets(encoded_record: bytes) -> bytes:
     """Remove the secrets from a metadata record.
 
     Dumps end up in tickets, and SCRAM keys let an attacker guess passwords.
     """
-    record = MetadataRecord.FromString(value)
+    record = MetadataRecord.FromString(encoded_record)
     if not record.HasField("access_changed"):
-        return value
+        return encoded_record
     record.DiscardUnknownFields()
     _clear_bytes_fields(record)
     return record.SerializeToString()
@@ -157,9 +162,11 @@ def _without_secrets(value: bytes) -> bytes:
 
 def _clear_bytes_fields(message: Message) -> None:
     """Clear all bytes fields recursively. Every secret is stored in such a field."""
-    for field, content in message.ListFields():
+    for field, field_value in message.ListFields():
         if field.type == field.TYPE_BYTES:
             message.ClearField(field.name)
         elif field.type == field.TYPE_MESSAGE:
-            for part in [content] if isinstance(content, Message) else content:
-                _clear_bytes_fields(part)
+            for nested_message in (
+                [field_value] if isinstance(field_value, Message) else field_value
+            ):
+                _clear_bytes_fields(nested_message)

@@ -1,4 +1,4 @@
-"""Defines the findings about files, and the advice that operators get for damage."""
+"""Defines the result of checking one file for damage, and the repair advice that operators get."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ FETCH_FROM_REPLICAS_ADVICE: Final = (
 ONLY_COPY_ADVICE: Final = (
     "put the file back as it was: this is the only replica, no other node has what is gone"
 )
-ONLY_HISTORY_ADVICE: Final = (
+ONLY_REPLICA_HISTORY_DAMAGE_ADVICE: Final = (
     "this is the only replica: put the file back as it was, or save the intact records with"
     " 'streamlog log dump', start the node, and 'streamlog topic trim' past these offsets"
 )
@@ -60,7 +60,7 @@ class FileFinding:
     what: str
     verdict: FileCheckStatus = FileCheckStatus.OK
     next_step: str | None = None
-    """The advice. Invariant: every finding of damage has one."""
+    """What the operator should do about the file. Invariant: it is set whenever the file is damaged."""
 
 
 class FileFindings(list[FileFinding]):

@@ -52,17 +52,20 @@ class ExpectedHistory:
     log_end: Position
 
     def describe_gap(self, manifest: HistoryManifest | None) -> str:
-        """Describe the offsets that are missing between the cleaned files and the Raft log, or return ""."""
+        """Describe the offsets that are missing between the history's files and the Raft log.
+
+        Return "" if none are missing. `manifest` lists the history's files, and may be None.
+        """
         offset_at = self.creation.offset_at
         history_end = offset_at(manifest.end) if manifest else 0
-        if gap := self.order.missing_offsets(history_end, offset_at(self.log_start)):
-            return f"offsets {gap.start} to {gap.stop - 1} are in neither the history nor the log"
+        if missing_offsets := self.order.missing_offsets(history_end, offset_at(self.log_start)):
+            return f"offsets {missing_offsets.start} to {missing_offsets.stop - 1} are in neither the history nor the log"
         return ""
 
 
-def cleaned_segment_path(info: HistoryFileInfo) -> str:
+def cleaned_segment_path(file_info: HistoryFileInfo) -> str:
     """Return the path of a cleaned segment file, relative to the directory of its manifest."""
-    return f"{directory_name(info.serial)}/{file_name(info.base, SEGMENT_SUFFIX)}"
+    return f"{directory_name(file_info.serial)}/{file_name(file_info.base, SEGMENT_SUFFIX)}"
 
 
 async def read_manifest(
@@ -115,7 +118,7 @@ class HistoryCheck:
 
     async def check(self) -> FileFindings:
         """Check the manifest and the cleaned files, and return a finding for each, even a missing one."""
-        manifest, is_needed = await self._check_manifest()
+        manifest, may_need_cleaned_files = await self._check_manifest()
         if (
             history_expectation := self._expected_history
         ) and history_expectation.order.tier_end > history_expectation.order.start:
@@ -125,9 +128,9 @@ class HistoryCheck:
             )
             self._findings.note(self._directory.rpartition("/")[0], description)
         listed_files = manifest.files if manifest else ()
-        for info in listed_files:
-            await self._check_listed_file(info)
-        serials = {info.serial for info in listed_files}
+        for file_info in listed_files:
+            await self._check_listed_file(file_info)
+        listed_serials = {info.serial for info in listed_files}
         for name in await self._disk.list_directory(self._directory):
             path = f"{self._directory}/{name}"
             if name.endswith(f".{TEMPORARY_SUFFIX}"):
@@ -135,19 +138,20 @@ class HistoryCheck:
             elif not (name.isdecimal() and (self._root / path).is_dir()):
                 if name != MANIFEST:
                     self._findings.note(path, "is no file of a history", FileCheckStatus.FOREIGN)
-            elif manifest is None and is_needed:
+            elif manifest is None and may_need_cleaned_files:
                 self._findings += await LogCheck(
                     self._root, path, None, self._on_bytes_read
                 ).check()
-            elif int(name) not in serials:
+            elif int(name) not in listed_serials:
                 description = "is a leftover of the cleaner, which the manifest does not list"
                 self._findings.note(path, description, FileCheckStatus.NORMAL)
         return self._findings
 
     async def _check_manifest(self) -> tuple[HistoryManifest | None, bool]:
-        """Check the manifest, and return it, or None if it is missing or damaged.
+        """Check the manifest, which lists the history's files, and add a finding about it.
 
-        The second result says whether the cleaned files may hold records that the Raft log no longer has.
+        Return the manifest, or None if it is missing or damaged, and whether the history's files may
+        hold records that the Raft log no longer has.
         """
         path = f"{self._directory}/{MANIFEST}"
         history_expectation = self._expected_history
@@ -163,9 +167,13 @@ class HistoryCheck:
             return None, True
         except (DamagedFile, OSError) as error:
             problem = file_error_text(error)
-        if gap := history_expectation.describe_gap(manifest) if history_expectation else "":
+        if (
+            gap_description := history_expectation.describe_gap(manifest)
+            if history_expectation
+            else ""
+        ):
             problem = problem or ("ends below the start of the log" if manifest else "is missing")
-            findings.add_damage(path, f"{problem}: {gap}", self._damage_advice)
+            findings.add_damage(path, f"{problem}: {gap_description}", self._damage_advice)
         elif problem and history_expectation:
             findings.note(path, f"{problem}; the log has all records", FileCheckStatus.REBUILT)
         elif problem:
@@ -175,24 +183,34 @@ class HistoryCheck:
                 f"files {len(manifest.files)}, compacted below offset {manifest.compacted_below}"
             )
             findings.note(path, description)
-        return manifest, bool(gap) or history_expectation is None
+        return manifest, bool(gap_description) or history_expectation is None
 
-    async def _check_listed_file(self, info: HistoryFileInfo) -> None:
-        path = f"{self._directory}/{cleaned_segment_path(info)}"
+    async def _check_listed_file(self, file_info: HistoryFileInfo) -> None:
+        path = f"{self._directory}/{cleaned_segment_path(file_info)}"
         findings = self._findings
-        if self._expected_history is not None and info.end <= self._expected_history.order.start:
+        if (
+            self._expected_history is not None
+            and file_info.end <= self._expected_history.order.start
+        ):
             findings.note(path, "holds only deleted records", FileCheckStatus.NORMAL)
             return
-        extent = f"the file is for the offsets from {info.base} up to {info.end}"
+        offset_range_text = (
+            f"the file is for the offsets from {file_info.base} up to {file_info.end}"
+        )
         try:
             size_bytes = (self._root / path).stat().st_size
         except OSError as error:
             is_missing = isinstance(error, FileNotFoundError)
             description = "is missing" if is_missing else file_error_text(error)
-            findings.add_damage(path, f"{description}; {extent}", self._damage_advice)
+            findings.add_damage(path, f"{description}; {offset_range_text}", self._damage_advice)
             return
         log_expectation = ExpectedLog(
-            self._segment_identity, info.base, info.end, info.end, False, self._damage_advice
+            self._segment_identity,
+            file_info.base,
+            file_info.end,
+            file_info.end,
+            False,
+            self._damage_advice,
         )
         log_findings = await LogCheck(
             self._root, path.rpartition("/")[0], log_expectation, self._on_bytes_read
@@ -200,10 +218,16 @@ class HistoryCheck:
         for finding in log_findings:
             if finding.file != path:
                 findings.append(finding)
-            elif size_bytes != info.size_bytes:
-                description = f"has {size_bytes} bytes, but the manifest says {info.size_bytes}"
-                findings.add_damage(path, f"{description}; {extent}", self._damage_advice)
+            elif size_bytes != file_info.size_bytes:
+                description = (
+                    f"has {size_bytes} bytes, but the manifest says {file_info.size_bytes}"
+                )
+                findings.add_damage(
+                    path, f"{description}; {offset_range_text}", self._damage_advice
+                )
             elif finding.verdict is FileCheckStatus.DAMAGED:
-                findings.add_damage(path, f"{finding.what}; {extent}", self._damage_advice)
+                findings.add_damage(
+                    path, f"{finding.what}; {offset_range_text}", self._damage_advice
+                )
             else:
                 findings.append(finding)

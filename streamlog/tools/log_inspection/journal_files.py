@@ -30,8 +30,8 @@ from streamlog.tools.log_inspection.finding import (
 )
 from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
-_LSN_BYTES: Final = slice(16, 24)
-"""The position of the LSN in a frame's header."""
+_LSN_FIELD_SLICE: Final = slice(16, 24)
+"""The range of bytes that holds the LSN in the header of a journal frame."""
 
 
 class JournalCheck:
@@ -55,12 +55,16 @@ class JournalCheck:
         self._recovery_result = recovered
         self._findings = findings
         self._file_reader = JournalFileReader(disk)
-        self._frame_stats: dict[int, tuple[int, int]] = {}
-        """The number of frames in each file, and the LSN of its last frame."""
+        self._frame_count_and_last_lsn_by_file: dict[int, tuple[int, int]] = {}
+        """The frame count and the last LSN of each journal file, by the file's sequence number."""
 
     async def check(self, *, running: bool) -> None:
-        """Check every journal file, and report missing ones. `running` means the node had crashed."""
-        sequences = await journal_file.list_sequences(self._disk)
+        """Check every journal file, and add a finding for each, including those that are missing.
+
+        `running` says that the node crashed instead of stopping cleanly, so that an incomplete last
+        flush is normal.
+        """
+        file_sequences = await journal_file.list_sequences(self._disk)
         for name in await self._disk.list_directory(journal_file.DIRECTORY):
             if journal_file.parse_sequence_number(name) is None:
                 path = f"{journal_file.DIRECTORY}/{name}"
@@ -68,7 +72,7 @@ class JournalCheck:
                     self._findings.note(path, "was being made", FileCheckStatus.NORMAL)
                 else:
                     self._findings.note(path, "no file of a journal", FileCheckStatus.FOREIGN)
-        headers = {sequence: await self._read_header(sequence) for sequence in sequences}
+        headers = {sequence: await self._read_header(sequence) for sequence in file_sequences}
         if self._journal_id is None:
             journal_ids = [header.journal_id for header in headers.values() if header is not None]
             self._journal_id = journal_ids[-1] if journal_ids else 0
@@ -77,37 +81,44 @@ class JournalCheck:
             for checkpoint in self._checkpoints
         ]
         first_sequence, first_lsn = recovery_starts[0] if recovery_starts else (1, 1)
-        if first_sequence not in sequences and (sequences or recovery_starts):
+        if first_sequence not in file_sequences and (file_sequences or recovery_starts):
             description = "is missing: recovery begins with it"
             self._findings.add_damage(
                 journal_file.journal_file_path(first_sequence), description, REPLACE_NODE_ADVICE
             )
-        begin_sequence = first_sequence
-        begin_lsn = first_lsn
+        scan_start_sequence = first_sequence
+        scan_start_lsn = first_lsn
         for older_sequence, lsn in recovery_starts[1:]:
-            if older_sequence in sequences:
-                begin_sequence = older_sequence
-                begin_lsn = lsn
-        needed_sequences = [sequence for sequence in sequences if sequence >= begin_sequence]
-        scan = JournalScan(self._file_reader, self._journal_id, needed_sequences, begin_lsn)
+            if older_sequence in file_sequences:
+                scan_start_sequence = older_sequence
+                scan_start_lsn = lsn
+        needed_sequences = [
+            sequence for sequence in file_sequences if sequence >= scan_start_sequence
+        ]
+        scan = JournalScan(self._file_reader, self._journal_id, needed_sequences, scan_start_lsn)
         while (flush := await scan.next_flush()) is not None:
             for frame in flush:
-                frame_count, _ = self._frame_stats.get(frame.file_sequence, (0, 0))
-                self._frame_stats[frame.file_sequence] = frame_count + 1, frame.header.lsn
+                frame_count, _ = self._frame_count_and_last_lsn_by_file.get(
+                    frame.file_sequence, (0, 0)
+                )
+                self._frame_count_and_last_lsn_by_file[frame.file_sequence] = (
+                    frame_count + 1,
+                    frame.header.lsn,
+                )
         self._report_gaps(scan)
-        end_sequence = begin_sequence
+        end_sequence = scan_start_sequence
         end_position = journal_file.first_frame_offset()
         if scan.possibly_unsynced_flushes:
             last_flush = scan.possibly_unsynced_flushes[-1]
             end_sequence = last_flush.file_sequence
             end_position = last_flush.position + last_flush.length
-        for sequence in sequences:
+        for sequence in file_sequences:
             await self._report_file(sequence, headers[sequence], first_sequence, end_sequence)
         positions_by_sequence = {
-            sequence: journal_file.first_frame_offset() for sequence in sequences
+            sequence: journal_file.first_frame_offset() for sequence in file_sequences
         }
         positions_by_sequence[end_sequence] = end_position
-        for sequence in sequences:
+        for sequence in file_sequences:
             if sequence >= end_sequence:
                 await self._report_torn_end(
                     scan, sequence, positions_by_sequence[sequence], running=running
@@ -156,7 +167,7 @@ class JournalCheck:
             description = f"format version {header.version}; this version knows {FORMAT_VERSION}"
             findings.add_damage(path, description, NEWER_VERSION_ADVICE)
         elif not problem:
-            frame_count, last_lsn = self._frame_stats.get(sequence, (0, 0))
+            frame_count, last_lsn = self._frame_count_and_last_lsn_by_file.get(sequence, (0, 0))
             findings.note(
                 path, f"frames {frame_count}, up to LSN {last_lsn}" if frame_count else "no frames"
             )
@@ -180,20 +191,22 @@ class JournalCheck:
             return "is of another data directory"
         if header.sequence != sequence:
             return f"its header is of file {header.sequence}"
-        size = await self._file_reader.size(sequence)
-        if size < header.file_bytes:
-            return f"has {size} bytes, its header says {header.file_bytes}"
+        size_bytes = await self._file_reader.size(sequence)
+        if size_bytes < header.file_bytes:
+            return f"has {size_bytes} bytes, its header says {header.file_bytes}"
         return ""
 
     async def _report_torn_end(
-        self, scan: JournalScan, sequence: int, position: int, *, running: bool
+        self, scan: JournalScan, sequence: int, byte_position: int, *, running: bool
     ) -> None:
         """Report an incomplete flush at the end of the journal, if there is one."""
-        head = await self._file_reader.read(sequence, position, FRAME_HEADER_BYTES)
-        if int.from_bytes(head[_LSN_BYTES], "little") != scan.next_lsn:
+        frame_header_bytes = await self._file_reader.read(
+            sequence, byte_position, FRAME_HEADER_BYTES
+        )
+        if int.from_bytes(frame_header_bytes[_LSN_FIELD_SLICE], "little") != scan.next_lsn:
             return  # These are zeros, or leftovers from before the file was reused.
         path = journal_file.journal_file_path(sequence)
-        description = f"the last flush, byte {position}, is not whole"
+        description = f"the last flush, byte {byte_position}, is not whole"
         if running:
             description += ": nothing in it was reported durable"
             self._findings.note(path, description, FileCheckStatus.NORMAL)

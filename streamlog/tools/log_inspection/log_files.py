@@ -70,9 +70,11 @@ class ExpectedLog:
     identity: SegmentIdentity | None
     """The identity that all segments must have. With None, the first segment's identity is used."""
     start: int
-    """The first position that is needed."""
+    """The first log position that the segment files must hold."""
     end: int
-    """The exclusive end. The files must hold everything below it, and nothing above it is trusted.
+    """The log position, exclusive, up to which the segment files must hold every entry.
+
+    Whatever they hold beyond it is not trusted.
     """
     active_base: int | None
     """The first position of the unsealed segment. None means the last segment below `end`."""
@@ -113,10 +115,13 @@ class LogCheck:
         }
         self._active_segment_base: int | None = None
         """The first position of the unsealed segment."""
-        self._state_file_matches: dict[int, bool] = {}
-        """Whether each readable state file, by its end offset, matches the batches."""
+        self._is_state_file_consistent_by_end: dict[int, bool] = {}
+        """Whether each readable `.state` file agrees with the log's batches, by the file's end position."""
         self._computed_state: LogState | None = None
-        """The state that results from the batches so far, or None if that is unknown."""
+        """The producer, transaction and term state computed from the batches read so far.
+
+        It is None if that state is unknown, for example after a damaged segment.
+        """
 
     async def check(self) -> FileFindings:
         """Check the log's files, and return a finding for each, including those that are missing."""
@@ -128,7 +133,7 @@ class LogCheck:
                 self._add_note(name, "was being written", FileCheckStatus.NORMAL)
             else:
                 self._add_note(name, "no file of a log", FileCheckStatus.FOREIGN)
-        needed_bases = self._needed_segments()
+        needed_bases = self._select_needed_segment_bases()
         if self._expected_log is None:
             self._start = min(needed_bases, default=0)
         await self._load_state_files(needed_bases)
@@ -141,7 +146,7 @@ class LogCheck:
                     self._add_note(
                         file_name(base, suffix), "of no sealed segment", FileCheckStatus.NORMAL
                     )
-        for end, is_consistent in self._state_file_matches.items():
+        for end, is_consistent in self._is_state_file_consistent_by_end.items():
             name = file_name(end, STATE_SUFFIX)
             if is_consistent:
                 self._add_note(name, f"producers and terms up to {self._position_text(end)}")
@@ -151,7 +156,7 @@ class LogCheck:
 
     # Segments.
 
-    def _needed_segments(self) -> list[int]:
+    def _select_needed_segment_bases(self) -> list[int]:
         """Return the base positions of the segments that the node would load at its next start.
 
         Segments beyond the recovered end of the log are reported as harmless leftovers.
@@ -201,25 +206,37 @@ class LogCheck:
         ):
             self._add_damage(file_name(active_base, SEGMENT_SUFFIX), "is missing")
 
-    async def _check_segment(self, base: int, expected_end: int | None, *, is_last: bool) -> None:
-        name = file_name(base, SEGMENT_SUFFIX)
-        index = await self._load_index(base) if base != self._active_segment_base else None
+    async def _check_segment(
+        self, base_position: int, expected_end: int | None, *, is_last: bool
+    ) -> None:
+        name = file_name(base_position, SEGMENT_SUFFIX)
+        index = (
+            await self._load_index(base_position)
+            if base_position != self._active_segment_base
+            else None
+        )
         batch_count = record_count = 0
         try:
-            known_bits = None if self._expected_log is None else self._expected_log.slot_bits
-            segment = SegmentBatchReader(self._path / name, self._on_bytes_read, known_bits)
+            expected_slot_bits = (
+                None if self._expected_log is None else self._expected_log.slot_bits
+            )
+            segment = SegmentBatchReader(self._path / name, self._on_bytes_read, expected_slot_bits)
             if segment.slot_bits is not None:
                 self._slot_bits = segment.slot_bits
-            self._check_identity(segment, base)
-            rebuilt_index = RebuiltIndex(base, segment.head, index) if index is not None else None
-            if base == 0:
+            self._check_identity(segment, base_position)
+            rebuilt_index = (
+                RebuiltIndex(base_position, segment.head, index) if index is not None else None
+            )
+            if base_position == 0:
                 self._computed_state = LogState()
-            await self._verify_state_file(base)
+            await self._verify_state_file(base_position)
             for batch in segment.batches(expected_end):
                 batch_count += 1
                 record_count += 0 if batch.header.control else batch.header.record_count
                 self._apply_batch_to_state(batch)
-                if (end := batch.header.raft_positions()[1]) in self._state_file_matches:
+                if (
+                    end := batch.header.raft_positions()[1]
+                ) in self._is_state_file_consistent_by_end:
                     await self._verify_state_file(end)
                 if rebuilt_index is not None:
                     rebuilt_index.add(batch)
@@ -244,7 +261,7 @@ class LogCheck:
             else:
                 self._add_note(name, description)
         if index is not None and rebuilt_index is not None:
-            self._report_index_match(base, index, rebuilt_index, segment)
+            self._report_index_match(base_position, index, rebuilt_index, segment)
 
     def _check_identity(self, segment: SegmentBatchReader, base: int) -> None:
         identity = segment.info.identity
@@ -273,42 +290,42 @@ class LogCheck:
         else:
             self._add_damage(name, description)
 
-    def _report_gap(self, name: str, end: int, expected_end: int, *, is_last: bool) -> None:
+    def _report_gap(self, name: str, actual_end: int, expected_end: int, *, is_last: bool) -> None:
         if expected_end <= self._start:
             self._add_note(name, "below the log's start, and not whole", FileCheckStatus.NORMAL)
             return
-        if end > expected_end:
+        if actual_end > expected_end:
             expected_end_text = self._position_text(expected_end)
             self._add_damage(
                 name,
-                f"goes up to {self._position_text(end)}, into the segment from {expected_end_text} on",
+                f"goes up to {self._position_text(actual_end)}, into the segment from {expected_end_text} on",
             )
             return
-        end = max(end, self._start)
-        missing_range_text = self._missing_range_text(end, expected_end)
+        actual_end = max(actual_end, self._start)
+        missing_range_text = self._missing_range_text(actual_end, expected_end)
         if (
             any(
-                end in self._base_positions_by_suffix[kind]
-                for kind in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
+                actual_end in self._base_positions_by_suffix[suffix]
+                for suffix in (INDEX_SUFFIX, TIME_INDEX_SUFFIX, STATE_SUFFIX)
             )
             and not is_last
         ):
-            self._add_note(name, f"up to {self._position_text(end)}")
+            self._add_note(name, f"up to {self._position_text(actual_end)}")
             self._add_damage(
-                file_name(end, SEGMENT_SUFFIX), f"the file is gone: {missing_range_text}"
+                file_name(actual_end, SEGMENT_SUFFIX), f"the file is gone: {missing_range_text}"
             )
             return
         expectation_text = "the checkpoint says" if is_last else "the next segment begins at"
         expected_end >>= self._slot_bits or 0
         self._add_damage(
             name,
-            f"ends at {self._position_text(end)}, {expectation_text} {expected_end}: {missing_range_text}",
+            f"ends at {self._position_text(actual_end)}, {expectation_text} {expected_end}: {missing_range_text}",
         )
 
     # Indexes.
 
     async def _load_index(self, base: int) -> SegmentIndex | None:
-        contents: list[bytes] = []
+        index_file_contents: list[bytes] = []
         for suffix, magic in (
             (INDEX_SUFFIX, OFFSET_INDEX_MAGIC),
             (TIME_INDEX_SUFFIX, TIME_INDEX_MAGIC),
@@ -319,14 +336,14 @@ class LogCheck:
                 name, read_sealed(self._disk, path, magic, INDEX_VERSION)
             )
             if sealed_file is not None:
-                contents.append(sealed_file.content)
+                index_file_contents.append(sealed_file.content)
             elif base not in self._base_positions_by_suffix[suffix]:
                 self._add_note(name, "is missing", FileCheckStatus.REBUILT)
-        if len(contents) < 2:
+        if len(index_file_contents) < 2:
             return None
         name = file_name(base, INDEX_SUFFIX)
         try:
-            return decode_index(name, contents[0], contents[1], interval=0)
+            return decode_index(name, index_file_contents[0], index_file_contents[1], interval=0)
         except DamagedFile as error:
             self._add_note(name, error.detail, FileCheckStatus.REBUILT)
             return None
@@ -361,7 +378,7 @@ class LogCheck:
             if end < first_base or (self._end is not None and end > self._end):
                 self._add_note(name, "of what the files do not hold", FileCheckStatus.NORMAL)
             elif await self._load_state(end) is not None:
-                self._state_file_matches[end] = True
+                self._is_state_file_consistent_by_end[end] = True
 
     async def _load_state(self, end: int) -> LogState | None:
         """Read the `.state` file for log position `end`, or report its damage and return None."""
@@ -392,12 +409,15 @@ class LogCheck:
             computed_state.apply(batch.header, batch.frame)
 
     async def _verify_state_file(self, end: int) -> None:
-        """Check that the `.state` file at position `end` agrees with the batches read so far.
+        """Check that the `.state` file at log position `end` agrees with the batches read so far.
 
-        If it does, the following batches are applied to the file's state.
+        Such a file saves the log's producers, open transactions and terms. If it agrees, its content
+        becomes the state to which the following batches are applied.
         """
         computed_state = self._computed_state
-        saved_state = await self._load_state(end) if end in self._state_file_matches else None
+        saved_state = (
+            await self._load_state(end) if end in self._is_state_file_consistent_by_end else None
+        )
         if saved_state is None:
             return
         saved_snapshot = saved_state.freeze(end)
@@ -407,7 +427,7 @@ class LogCheck:
             and saved_snapshot is not None
             and computed_snapshot is not None
         ):
-            self._state_file_matches[end] = (
+            self._is_state_file_consistent_by_end[end] = (
                 saved_snapshot.producers == computed_snapshot.producers
                 and saved_snapshot.data_end == computed_snapshot.data_end
                 and (saved_snapshot.transactions or NO_TRANSACTIONS).open
@@ -417,7 +437,7 @@ class LogCheck:
                     or 0 in {saved_state.last_term, computed_state.last_term}
                 )
             )
-        if self._state_file_matches[end]:
+        if self._is_state_file_consistent_by_end[end]:
             self._computed_state = saved_state
 
     # The report.
@@ -426,12 +446,12 @@ class LogCheck:
         return position_text(position, self._slot_bits)
 
     def _missing_range_text(self, start: int, end: int) -> str:
-        bits = self._slot_bits
-        if bits is None:
+        slot_bits = self._slot_bits
+        if slot_bits is None:
             return f"log positions {start} to {end - 1} are missing"
-        if start >> bits == end >> bits:
-            return f"control entries before offset {end >> bits} are missing"
-        return f"offsets {start >> bits} to {(end >> bits) - 1} are missing"
+        if start >> slot_bits == end >> slot_bits:
+            return f"control entries before offset {end >> slot_bits} are missing"
+        return f"offsets {start >> slot_bits} to {(end >> slot_bits) - 1} are missing"
 
     def _log_path(self, name: str) -> str:
         return f"{self._directory}/{name}"

@@ -43,16 +43,16 @@ async def check_node_identity(
 
 
 async def check_local_state(
-    disk: OverlayDisk, node: DataDirectoryIdentity | None, findings: FileFindings
+    disk: OverlayDisk, node_identity: DataDirectoryIdentity | None, findings: FileFindings
 ) -> LocalState | None:
     """Check the file that records the node's cluster and which replicas the node has created.
 
     Return its content, or None if it is unusable.
     """
     path = local_state.PATH
-    file = LocalStateFile(disk)
+    state_file = LocalStateFile(disk)
     try:
-        await file.load()
+        await state_file.load()
     except DecodeError as error:
         findings.add_node_file_damage(path, f"can not be parsed: {error}")
         return None
@@ -61,9 +61,9 @@ async def check_local_state(
             path, file_error_text(error).removesuffix(f". {local_state.RECOVERY_ADVICE}")
         )
         return None
-    state = file.state
-    bootstrap_record = file.state.bootstrap_record
-    cluster_id = node.cluster_id if node is not None else 0
+    state = state_file.state
+    bootstrap_record = state_file.state.bootstrap_record
+    cluster_id = node_identity.cluster_id if node_identity is not None else 0
     if bootstrap_record is None and cluster_id == 0:
         findings.note(path, "the node belongs to no cluster yet")
     elif bootstrap_record is None:
@@ -85,14 +85,14 @@ async def check_local_state(
 async def check_checkpoints(
     root: Path,
     on_read: Callable[[int], None],
-    node: DataDirectoryIdentity | None,
+    node_identity: DataDirectoryIdentity | None,
     findings: FileFindings,
 ) -> list[storage_pb2.Checkpoint]:
     """Check the node's checkpoint files, and return the valid ones, newest first.
 
     The node's recovery starts from the newest valid checkpoint.
     """
-    directory_id = node.directory_id if node is not None else None
+    directory_id = node_identity.directory_id if node_identity is not None else None
     valid_checkpoints: list[storage_pb2.Checkpoint] = []
     damaged_files: list[tuple[str, str]] = []
     names = await OverlayDisk(root).list_directory(checkpoint.DIRECTORY)
@@ -103,17 +103,17 @@ async def check_checkpoints(
             for other_name in names:
                 if other_name != name and other_name.endswith(".checkpoint"):
                     await disk.remove(f"{checkpoint.DIRECTORY}/{other_name}")
-            message = (await checkpoint.load_newest(disk, directory_id)).message
+            loaded_checkpoint = (await checkpoint.load_newest(disk, directory_id)).message
         except UnknownVersion as error:
             findings.add_damage(path, error.detail, NEWER_VERSION_ADVICE)
         except (StorageFailed, OSError) as error:
             description = file_error_text(error)
             damaged_files.append((path, description.partition(f"{path}: ")[2] or description))
         else:
-            if message is not None:
-                valid_checkpoints.append(message)
-                description = f"logs {len(message.groups)}, journal up to LSN {message.begin_lsn}"
-                findings.note(path, description + (", clean stop" * message.clean_stop))
+            if loaded_checkpoint is not None:
+                valid_checkpoints.append(loaded_checkpoint)
+                description = f"logs {len(loaded_checkpoint.groups)}, journal up to LSN {loaded_checkpoint.begin_lsn}"
+                findings.note(path, description + (", clean stop" * loaded_checkpoint.clean_stop))
             elif name.endswith(".tmp"):
                 findings.note(path, "was being written", FileCheckStatus.NORMAL)
             else:

@@ -36,12 +36,14 @@ class OverlayFile:
     def read_nowait(self, offset: int, length: int) -> bytes:
         """Read `length` bytes, or fewer at the end of the file. Raises OSError."""
         data = b""
-        if size := max(0, min(length, self._unchanged_prefix_bytes - offset)):
-            self._on_bytes_read(size)
+        if real_file_bytes := max(0, min(length, self._unchanged_prefix_bytes - offset)):
+            self._on_bytes_read(real_file_bytes)
             with self._real_path.open("rb", buffering=0) as file:
-                data = os.pread(file.fileno(), size, offset)
-        begin = max(0, offset - self._unchanged_prefix_bytes)
-        return data + self._memory_tail[begin : begin + length - size]
+                data = os.pread(file.fileno(), real_file_bytes, offset)
+        tail_start_index = max(0, offset - self._unchanged_prefix_bytes)
+        return (
+            data + self._memory_tail[tail_start_index : tail_start_index + length - real_file_bytes]
+        )
 
     async def read(self, offset: int, length: int) -> bytes:
         return self.read_nowait(offset, length)
@@ -53,9 +55,9 @@ class OverlayFile:
         if offset < self._unchanged_prefix_bytes:
             self._memory_tail[:0] = self.read_nowait(offset, self._unchanged_prefix_bytes - offset)
             self._unchanged_prefix_bytes = offset
-        begin = offset - self._unchanged_prefix_bytes
-        self._memory_tail.extend(bytes(max(0, begin - len(self._memory_tail))))
-        self._memory_tail[begin : begin + len(data)] = data
+        tail_start_index = offset - self._unchanged_prefix_bytes
+        self._memory_tail.extend(bytes(max(0, tail_start_index - len(self._memory_tail))))
+        self._memory_tail[tail_start_index : tail_start_index + len(data)] = data
 
     async def write_durable(self, offset: int, buffers: Sequence[bytes]) -> None:
         await self.write(offset, buffers)
@@ -84,12 +86,15 @@ class OverlayDisk:
     """
 
     def __init__(self, root: Path, on_read: Callable[[int], None] = lambda _: None) -> None:
-        """Call `on_read` with each number of bytes that is read from a real file."""
+        """Create a disk over the directory `root`.
+
+        `on_read` is called with the number of bytes of each read from a real file.
+        """
         self._root = root
         self._on_bytes_read = on_read
         self._files: dict[str, OverlayFile | None] = {}
         """The files that were opened or changed. None marks a removed file."""
-        self._directories: dict[str, None] = {}
+        self._created_directories: dict[str, None] = {}
         """The directories that were created."""
 
     async def open(
@@ -108,7 +113,7 @@ class OverlayDisk:
             names = {entry.name for entry in (self._root / path).iterdir()}
         except FileNotFoundError:
             names = set()
-        presence_by_path = dict.fromkeys(self._directories, True)
+        presence_by_path = dict.fromkeys(self._created_directories, True)
         presence_by_path |= {name: file is not None for name, file in self._files.items()}
         for changed_path, is_present in presence_by_path.items():
             parent, _, name = changed_path.rpartition("/")
@@ -119,7 +124,7 @@ class OverlayDisk:
     async def make_directory(self, path: str) -> None:
         while path:
             if not (self._root / path).is_dir():
-                self._directories[path] = None
+                self._created_directories[path] = None
             path = path.rpartition("/")[0]
 
     async def rename(self, source: str, target: str) -> None:
@@ -134,7 +139,7 @@ class OverlayDisk:
         raise OSError(errno.EROFS, os.strerror(errno.EROFS), path)
 
     async def sync_directory(self, path: str) -> None:
-        if path not in self._directories and not (self._root / path).is_dir():
+        if path not in self._created_directories and not (self._root / path).is_dir():
             _raise_not_found(path)
 
     async def free_bytes(self) -> int:
@@ -146,14 +151,14 @@ class OverlayDisk:
     def _find_file(self, path: str) -> OverlayFile | None:
         """Return the file with its changes, or None if it does not exist. Raises OSError."""
         if path not in self._files:
-            origin = self._root / path
+            real_path = self._root / path
             try:
-                size = origin.stat().st_size
+                size = real_path.stat().st_size
             except FileNotFoundError:
                 return None
-            if not origin.is_file():
+            if not real_path.is_file():
                 raise OSError(errno.EISDIR, "not a regular file", path)
-            self._files[path] = OverlayFile(path, origin, size, self._on_bytes_read)
+            self._files[path] = OverlayFile(path, real_path, size, self._on_bytes_read)
         return self._files[path]
 
 

@@ -70,14 +70,15 @@ def position_text(position: int, slot_bits: int | None) -> str:
     return f"log position {position}" if slot_bits is None else f"offset {position >> slot_bits}"
 
 
-def _slot_bits_of_first_batch(first_frame: bytes, info: SegmentInfo) -> int | None:
-    """Return how many low bits of the log's positions count control entries, from its first batch.
+def _slot_bits_of_first_batch(first_frame: bytes, segment_info: SegmentInfo) -> int | None:
+    """Return the number of low bits of a log position that are not part of the offset.
 
-    Return None if the segment's first batch is corrupt, or belongs to another file.
+    The number is read from the header of the segment's first batch. Return None if that batch is
+    corrupt, or belongs to another file.
     """
     try:
         header = read_header(first_frame)
-        check_frame_belongs_to_log(header, info.identity, info.base_offset, 0)
+        check_frame_belongs_to_log(header, segment_info.identity, segment_info.base_offset, 0)
     except CorruptFrame:
         return None
     return header.slot_bits
@@ -116,7 +117,10 @@ class SegmentBatchReader:
         self.slot_bits = (
             _slot_bits_of_first_batch(first_frame, self.info) if slot_bits is None else slot_bits
         )
-        """The log's slot bits, as in `GroupCreation`, or None if no valid first batch gives them."""
+        """The number of low bits of a log position that are not part of the offset.
+
+        It is None if the caller did not give it and the file has no valid first batch.
+        """
         self.position = SEGMENT_INFO_BYTES
         """The byte at which the next batch begins."""
         self._last_term = 0
@@ -127,15 +131,16 @@ class SegmentBatchReader:
         start = position_text(self.info.base_offset, self.slot_bits)
         return f"from {start} up to {self.end >> (self.slot_bits or 0)}"
 
-    def batches(self, stop_offset: int | None = None) -> Iterator[ValidatedBatch]:
-        """Yield the batches up to `stop_offset` or the end of the file. Raises DamagedSegment and
-        OSError.
+    def batches(self, stop_position: int | None = None) -> Iterator[ValidatedBatch]:
+        """Yield the validated batches up to the log position `stop_position`, or to the end of the file.
+
+        Raises DamagedSegment and OSError.
         """
         with self._path.open("rb") as file:
             file.seek(self.position)
             chunk = b""
             chunk_position = 0
-            while (stop_offset is None or self.end < stop_offset) and self.position < self.size:
+            while (stop_position is None or self.end < stop_position) and self.position < self.size:
                 chunk, chunk_position = self._read_at_least(
                     file, chunk, chunk_position, FRAME_LENGTH_END
                 )

@@ -1,4 +1,7 @@
-"""Finds out what each given path is, and runs the checks that fit it."""
+"""Runs `streamlog log verify`, which checks data directories and segment files for damage.
+
+It finds out what each given path is, and runs the checks that fit it.
+"""
 
 from __future__ import annotations
 
@@ -93,16 +96,18 @@ class LogVerification:
     def _check_file(self, path: Path) -> None:
         self._begin_step(path, "one file")
         findings = FileFindings()
-        batches = 0
+        batch_count = 0
         try:
             segment = SegmentBatchReader(path, self._on_bytes_read)
             for _ in segment.batches():
-                batches += 1
+                batch_count += 1
         except DamagedSegment as error:
             findings.add_damage(path.name, str(error), VERIFY_NODE_ADVICE)
         else:
             group_id = segment.info.identity.group_id
-            findings.note(path.name, f"group {group_id}, {segment.range_text}: batches {batches}")
+            findings.note(
+                path.name, f"group {group_id}, {segment.range_text}: batches {batch_count}"
+            )
         self._add_findings(path.parent, findings)
 
     def _add_findings(self, root: Path, findings: FileFindings) -> None:
@@ -122,11 +127,13 @@ class LogVerification:
         self._show_status(f"{self._current_step}; {format_size(self.read_bytes)} read")
 
 
-def _directory_to_check(segment: Path, search_root: Path) -> Path:
+def _directory_to_check(segment_path: Path, search_root: Path) -> Path:
     """Return the directory to check for a segment file that was found under `search_root`.
 
     That is the file's own directory or, for a file of cleaned records, the directory with their manifest.
     """
-    history = segment.parent.parent
-    is_history = segment.parent != search_root and history.resolve().suffix == HISTORY_SUFFIX
-    return history if is_history else segment.parent
+    history_directory = segment_path.parent.parent
+    is_history = (
+        segment_path.parent != search_root and history_directory.resolve().suffix == HISTORY_SUFFIX
+    )
+    return history_directory if is_history else segment_path.parent

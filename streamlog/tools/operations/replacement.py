@@ -32,7 +32,10 @@ if TYPE_CHECKING:
 RESUME_HINT: Final = "run the command again to resume"
 
 WaitForTracker = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
-"""A function that waits for a tracker to finish. The string is the advice for a timeout."""
+"""An async function that waits until a change of controllers or a drain has finished.
+
+Its arguments are the tracker that polls the change, and the advice to show after a timeout.
+"""
 
 
 async def plan_replacement(admin: Admin, old_node_id: int, new_node_id: int) -> list[str]:
@@ -67,7 +70,11 @@ async def plan_replacement(admin: Admin, old_node_id: int, new_node_id: int) -> 
 
 
 async def run_replacement(
-    admin: Admin, old_node_id: int, new_node_id: int, wait: WaitForTracker, note: NoteCallback
+    admin: Admin,
+    old_node_id: int,
+    new_node_id: int,
+    wait_for_tracker: WaitForTracker,
+    notify_user: NoteCallback,
 ) -> AsyncIterator[str]:
     """Replace node `old_node_id` with `new_node_id`, and yield a line of text for each completed step.
 
@@ -81,12 +88,14 @@ async def run_replacement(
     if new_controllers:
         await admin.set_controllers(new_controllers)
         yield f"node {new_node_id} is a controller in the place of node {old_node_id}"
-        note(reconfigure_instructions(controllers_setting(cluster, new_controllers)))
+        notify_user(reconfigure_instructions(controllers_setting(cluster, new_controllers)))
     # Wait even if an interrupted run made the change. The old node may be needed until it is
     # complete.
-    await wait(VoterTracker(admin, new_controllers or controllers_of(cluster)), RESUME_HINT)
+    await wait_for_tracker(
+        VoterTracker(admin, new_controllers or controllers_of(cluster)), RESUME_HINT
+    )
     replica_count = await admin.drain_node(old_node_id, replacement_node_id=new_node_id)
-    await wait(DrainTracker(admin, old_node_id), f"{WATCH_HINT}; then {RESUME_HINT}")
+    await wait_for_tracker(DrainTracker(admin, old_node_id), f"{WATCH_HINT}; then {RESUME_HINT}")
     yield f"node {new_node_id} took over {format_count(replica_count, 'replica')}"
     await admin.remove_node(old_node_id)
     yield f"node {old_node_id} is removed; if its process runs, stop it"

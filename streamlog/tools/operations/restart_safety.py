@@ -74,18 +74,18 @@ def _partition_risk(
     It is not ready if it is moving, or if too few other replicas have caught up. A lack of live nodes
     is not reported here, because `maintenance_refusal` reports that.
     """
-    members = partition.replica_node_ids
-    if stopping_node_ids.isdisjoint((*members, *partition.leaving_node_ids)):
+    replica_node_ids = partition.replica_node_ids
+    if stopping_node_ids.isdisjoint((*replica_node_ids, *partition.leaving_node_ids)):
         return ""
     if partition.moving:  # A moving partition always counts as a risk.
         return "is on its way to other nodes: wait until that is done"
-    if 2 * len(live_node_ids & set(members) - stopping_node_ids) <= len(members):
+    if 2 * len(live_node_ids & set(replica_node_ids) - stopping_node_ids) <= len(replica_node_ids):
         return ""
     caught_up_node_ids = [
         node_id
         for node_id in in_sync_node_ids(replicas)
-        if node_id in members and node_id not in stopping_node_ids
+        if node_id in replica_node_ids and node_id not in stopping_node_ids
     ]
-    if 2 * len(caught_up_node_ids) > len(members):
+    if 2 * len(caught_up_node_ids) > len(replica_node_ids):
         return ""
-    return f"is on nodes {join_node_ids(members)}, and of the others {join_node_ids(caught_up_node_ids)} have caught up"
+    return f"is on nodes {join_node_ids(replica_node_ids)}, and of the others {join_node_ids(caught_up_node_ids)} have caught up"

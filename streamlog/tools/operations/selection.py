@@ -40,13 +40,13 @@ class NodeSelection:
         return {"node": self.first}
 
 
-async def select_nodes(admin: Admin, name: str) -> NodeSelection:
+async def select_nodes(admin: Admin, node_id_or_host: str) -> NodeSelection:
     """Return the node with this id, or the nodes of this host. Raises ClientError or CommandFailed."""
-    if name.isdecimal():
-        return NodeSelection((int(name),))
+    if node_id_or_host.isdecimal():
+        return NodeSelection((int(node_id_or_host),))
     nodes = (await admin.describe_cluster()).nodes
-    if node_ids := tuple(node.node_id for node in nodes if node.host == name):
-        return NodeSelection(node_ids, name)
+    if node_ids := tuple(node.node_id for node in nodes if node.host == node_id_or_host):
+        return NodeSelection(node_ids, node_id_or_host)
     hosts = ", ".join(sorted({node.host for node in nodes if node.host}))
     hint = f"the hosts are {hosts}" if hosts else "no node has a host name, so give a node's id"
-    raise CommandFailed(f"there is no host {name!r}; {hint}", EXIT_USAGE)
+    raise CommandFailed(f"there is no host {node_id_or_host!r}; {hint}", EXIT_USAGE)

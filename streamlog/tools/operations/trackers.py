@@ -20,9 +20,10 @@ if TYPE_CHECKING:
 PARTITIONS_SHOWN_MAX: Final = 2
 """How many partitions a progress line names."""
 STALE_POLLS_MAX: Final = 20
-"""After this many polls, an unexpected state counts as somebody else's change.
+"""How many polls may show an unexpected cluster state before a tracker reports a failure.
 
-Before that, the node that answers may simply be behind the node that accepted the change.
+It then assumes that another operator made a different change. Before that, the node that answers
+may simply be behind the node that accepted the change.
 """
 WATCH_HINT: Final = "the cluster continues; watch it: streamlog partition moves --watch"
 
@@ -44,7 +45,7 @@ class MoveTracker:
         Raises ClientError, or CommandFailed if somebody else moved one of them.
         """
         moves = {(move.topic, move.partition): move for move in await self._admin.list_moves()}
-        for topic in dict.fromkeys(topic for topic, number in self._pending_moves):
+        for topic in dict.fromkeys(topic for topic, _partition in self._pending_moves):
             if any(key[0] == topic and key not in moves for key in self._pending_moves):
                 await self._update_moves_of_topic(topic)
         if not self._pending_moves:
@@ -178,10 +179,10 @@ def controllers_setting(cluster: ClusterDescription, node_ids: list[int]) -> str
     )
 
 
-def reconfigure_instructions(setting: str) -> str:
+def reconfigure_instructions(controllers_value: str) -> str:
     """Return the instructions that the operator must follow after changing the controllers."""
     return (
-        f"set controllers = {setting} in the configuration of every node, and turn new.cluster off"
+        f"set controllers = {controllers_value} in the configuration of every node, and turn new.cluster off"
         " where it is on: a node that lists itself alone may form another cluster when its disk is"
         " lost"
     )

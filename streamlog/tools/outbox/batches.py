@@ -1,4 +1,8 @@
-"""Sends outbox rows in batches that any later outbox reader can send again or find in the log."""
+"""Sends rows of a PostgreSQL outbox table to topics, as record batches.
+
+Each batch has an identity that is saved in its rows. After a crash, any later reader of the table
+can therefore send the batch again, or find it in the log.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +34,7 @@ OUTBOX_ID_HEADER: Final = "outbox.id"
 TOKEN_BYTES: Final = 8
 EPOCH_MAX: Final = 2**31 - 1
 TIMEOUT_S: Final = 10
-METADATA_AGE_S: Final = 1
+METADATA_REFRESH_AFTER_S: Final = 1
 
 RecordContent = tuple[bytes | None, bytes | None, Headers]
 """A record's key, value and headers."""
@@ -65,22 +69,24 @@ def record_content_of(row: OutboxRow) -> RecordContent:
     return as_bytes(row.key), as_bytes(row.value), headers
 
 
-def encode_row(row: OutboxRow, index: int, token: str = "00" * TOKEN_BYTES) -> bytes:
+def encode_row(row: OutboxRow, index: int, batch_token: str = "00" * TOKEN_BYTES) -> bytes:
     """Encode an outbox row as a record, to be placed at `index` in its batch. Raises ValueError."""
     if row.headers is None:
         raise ValueError("its headers are not a JSON object")
-    headers = [*row.headers, [OUTBOX_ID_HEADER, f"{token}:{row.id}"]]
-    fields = encode_headers([(name, as_bytes(value)) for name, value in headers])
-    return encode_record(as_bytes(row.key), as_bytes(row.value), b"", fields + OFFSET_FIELDS[index])
+    headers = [*row.headers, [OUTBOX_ID_HEADER, f"{batch_token}:{row.id}"]]
+    encoded_headers = encode_headers([(name, as_bytes(value)) for name, value in headers])
+    return encode_record(
+        as_bytes(row.key), as_bytes(row.value), b"", encoded_headers + OFFSET_FIELDS[index]
+    )
 
 
 async def _produce(stream: TransportStream, entry: pb.ProduceEntry) -> pb.ProduceResponse:
     await stream.send(pb.ProduceRequest(entries=[entry]).SerializeToString())
     await stream.done_sending()
-    answer = pb.ProduceResponse()
-    while (part := await stream.receive()) is not None:
-        answer.MergeFromString(part)
-    return answer
+    response = pb.ProduceResponse()
+    while (response_bytes := await stream.receive()) is not None:
+        response.MergeFromString(response_bytes)
+    return response
 
 
 class OutboxProducer:
@@ -107,8 +113,8 @@ class OutboxProducer:
         self.cluster_id = self._metadata.connections.cluster_id
 
     async def topic(self, name: str) -> CachedTopic:
-        """Return a topic's metadata, which is refreshed when it is older than METADATA_AGE_S."""
-        if time.monotonic() - self._refreshed_at_s > METADATA_AGE_S:
+        """Return a topic's metadata, which is refreshed when it is older than METADATA_REFRESH_AFTER_S."""
+        if time.monotonic() - self._refreshed_at_s > METADATA_REFRESH_AFTER_S:
             await self._metadata.refresh()
             self._refreshed_at_s = time.monotonic()
         return await self._metadata.topic(name)
@@ -166,18 +172,18 @@ class OutboxProducer:
         if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
             raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)
         async with asyncio.timeout(TIMEOUT_S):
-            leader = self._metadata.connections.to(address)
-            stream = await leader.stream(LOG_SERVICE + "Produce")
+            leader_connection = self._metadata.connections.to(address)
+            stream = await leader_connection.stream(LOG_SERVICE + "Produce")
             try:
-                answer = await leader.watch.wait(_produce(stream, entry))
+                response = await leader_connection.watch.wait(_produce(stream, entry))
             except TransportError as failure:
                 raise error_from_transport(failure, address) from None
             finally:
                 stream.cancel()
-        if not answer.results:
+        if not response.results:
             raise ConnectionLost(f"{address} ended the stream", retriable=True)
-        if answer.results[0].HasField("error"):
-            raise error_from_proto(answer.results[0].error)
+        if response.results[0].HasField("error"):
+            raise error_from_proto(response.results[0].error)
 
     def _build_record_batch(self, batch: OutboxBatch, rows: Sequence[OutboxRow]) -> RecordBatch:
         content = b"".join(encode_row(row, index, batch.token) for index, row in enumerate(rows))

@@ -1,12 +1,13 @@
-"""Moves rows from the outbox table to topics: marks them with a batch, sends it, and deletes them.
+"""Moves rows from a PostgreSQL outbox table to topics, and deletes them once they are stored.
 
-A round has two transactions. The first commits the marks. The second locks the rows, sends them and
-deletes them, so that nobody can update a row while it is being sent. Neither waits for a row that
-another transaction has locked.
+The work is done in rounds of two database transactions. The first writes the identity of each
+row's record batch to the row's `batch` column, and commits. The second locks the rows, sends them
+and deletes them, so that nobody can update a row while it is being sent. Neither waits for a row
+that another transaction has locked.
 
-Invariants: a row is sent only in the batch that its committed mark names. No new batch is made for a
-topic that has marked rows from an earlier round. A row is deleted only when its current content is
-stored.
+Invariants: a row is sent only in the batch that its committed `batch` column names. No new batch is
+made for a topic that has rows whose `batch` column was set in an earlier round. A row is deleted
+only when its current content is stored.
 """
 
 from __future__ import annotations
@@ -40,7 +41,10 @@ POLL_S: Final = 0.1
 RETRY_S: Final = 2.0
 POSTPONED_MAX: Final = 10_000
 LOCKED_KEYS_MAX: Final = 100
-"""When more rows of a batch are locked, its whole topic waits instead of each key."""
+"""The most rows of one batch that other transactions may have locked before its topic is postponed.
+
+Up to this number, normally only those rows and the later rows with their keys are postponed.
+"""
 ROW_LOCKED_TEXT: Final = "another transaction has locked it; trying again"
 
 
@@ -50,12 +54,15 @@ class _BatchTransfer:
 
     batch: OutboxBatch
     rows: list[OutboxRow]
-    """All rows that are marked with the batch, or are about to be."""
+    """All rows whose `batch` column names this batch, or is about to."""
     to_send: list[OutboxRow]
-    """The rows that still fit the batch. An update may have changed the key or size of others."""
+    """The subset of `rows` that is sent in the batch.
+
+    A row is left out if an update changed its key or size so that it no longer fits the batch.
+    """
     is_new: bool
     end: int = 0
-    """The end of the partition before this round looked for the batch."""
+    """The partition's end offset, read just before the partition was searched for the batch."""
     stored: Counter[RecordContent] = field(default_factory=Counter)
     """The batch's records that are already in the log, counted by their content."""
 
@@ -68,7 +75,7 @@ class OutboxReader:
         self._producer = batches
         self._notify_user = note
         self._postponed_reasons: dict[str | RowId, str] = {}
-        """Topics and ids of rows that wait for the next retry, and why."""
+        """Why each topic or row is skipped until the next retry, by topic name or row id."""
         self._previous_postponed_reasons: dict[str | RowId, str] = {}
         self._has_moved_rows = False
 
@@ -362,7 +369,10 @@ class OutboxReader:
         )
 
     def _postpone_rows(self, topic_or_row_id: str | RowId, row: OutboxRow, reason: str) -> None:
-        """Postpone a topic or a row until the next retry, and report the reason once."""
+        """Skip a topic's rows, or one row and the later rows with its key, until the next retry.
+
+        The user is told the reason once. Raises CommandFailed if too many topics and rows are waiting.
+        """
         if (
             topic_or_row_id not in self._postponed_reasons
             and self._previous_postponed_reasons.get(topic_or_row_id) != reason

@@ -31,16 +31,21 @@ _TEMPORARY_ERRORS: Final = re.compile(
 
 
 async def read_outbox(
-    options: dict[str, Any], name: str, new_client: Callable[[], Client], note: NoteCallback
+    connect_options: dict[str, Any],
+    table_name: str,
+    new_client: Callable[[], Client],
+    notify_user: NoteCallback,
 ) -> None:
     """Move rows from the outbox table to their topics until the task is cancelled.
 
     Raises CommandFailed and ClientError.
     """
     async with new_client() as client:
-        batches = OutboxProducer(client)
-        await batches.init_producer()
-        await _ReconnectLoop(options, name, batches, lambda text: note(redact_urls(text))).run()
+        producer = OutboxProducer(client)
+        await producer.init_producer()
+        await _ReconnectLoop(
+            connect_options, table_name, producer, lambda text: notify_user(redact_urls(text))
+        ).run()
 
 
 class _ReconnectLoop:
@@ -57,7 +62,7 @@ class _ReconnectLoop:
         self._producer = batches
         self._notify_user = note
         self._give_up_at_s = time.monotonic() + FIRST_CONNECT_TIMEOUT_S
-        self._has_started = False
+        self._has_had_working_session = False
         self._last_problem = ""
 
     async def run(self) -> None:
@@ -75,7 +80,7 @@ class _ReconnectLoop:
 
     async def _lock_and_read(self, table: OutboxTable) -> None:
         is_reader = await table.try_become_reader()
-        self._has_started = True
+        self._has_had_working_session = True
         self._last_problem = ""
         if not is_reader:
             self._notify_user(f"standing by: another reader has {table.name}")
@@ -101,7 +106,7 @@ class _ReconnectLoop:
             error_message += (
                 f"; the reader selects, updates and deletes in {self._table_name} (see --print-sql)"
             )
-        if not (self._has_started or self._may_be_temporary(error)):
+        if not (self._has_had_working_session or self._may_be_temporary(error)):
             raise CommandFailed(redact_urls(error_message)) from None
         if error_message != self._last_problem:
             self._notify_user(f"{error_message}; connecting again")

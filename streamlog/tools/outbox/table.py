@@ -1,6 +1,9 @@
-"""Reads and changes the outbox table, always on the session that holds the reader's advisory locks.
+"""Runs the SQL that reads, updates and deletes the rows of the PostgreSQL outbox table.
 
-Invariant: a row is marked or deleted only while `lock_rows` holds it, with the content that was read.
+All statements run on the session whose advisory locks make this process the table's only reader.
+
+Invariant: a row's `batch` column is set, or the row is deleted, only while `lock_rows` holds the
+row with the content that was read.
 """
 # ruff: noqa: S608 - statements are put together from constants and the quoted name of the table
 
@@ -33,15 +36,21 @@ CREATE INDEX ON {table} (topic) WHERE batch IS NOT NULL;"""
 ROUND_ROWS: Final = 2_000
 ROUND_BYTES: Final = 4 << 20
 ROW_BYTES_MAX: Final = 16 << 20
-"""The size above which no topic accepts a record.
+"""The largest outbox row that can be sent, in bytes, because no topic accepts a larger record.
 
-A larger row is read without its content, and ends its round.
+A larger row is read without its key and value, and is the last row that its query returns.
 """
 SESSION_TIMEOUT_MS: Final = 10_000
-LOCK_CLASS: Final = int.from_bytes(b"SLOB")
-"""The advisory lock on the table's OID. Readers of earlier versions take only this one."""
+OID_ADVISORY_LOCK_CLASS: Final = int.from_bytes(b"SLOB")
+"""The first key of the PostgreSQL advisory lock that a reader takes on the outbox table's OID.
+
+Readers of earlier versions take only this lock, and not the one on the table's name.
+"""
 NAME_LOCK_CLASS: Final = int.from_bytes(b"SLON")
-"""The advisory lock on the table's name, which outlasts a migration that recreates the table."""
+"""The first key of the PostgreSQL advisory lock that a reader takes on the outbox table's name.
+
+That lock outlasts a migration that recreates the table.
+"""
 
 RowId = int | UUID
 
@@ -69,7 +78,7 @@ _ROW_COLUMNS_SQL: Final = f"""
     CASE coalesce(jsonb_typeof(to_jsonb(t.headers)), 'null') WHEN 'null' THEN ARRAY[]::text[]
         WHEN 'object' THEN ARRAY(SELECT ARRAY[h.key, h.value] FROM jsonb_each_text(to_jsonb(t.headers)) h)
     END, {_ROW_SIZE_SQL}, t.batch, {_ROW_VERSION_SQL}"""
-_MARKED_ROWS_SQL: Final = f"""
+_ROWS_WITH_BATCH_ID_SQL: Final = f"""
     SELECT {_ROW_COLUMNS_SQL} FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC_SQL} = (
         SELECT min({_TOPIC_SQL}) FROM {{table}} t WHERE t.batch IS NOT NULL AND {_TOPIC_SQL} <> ALL($1))
     ORDER BY t.id"""
@@ -101,7 +110,10 @@ class OutboxRow(NamedTuple):
     """The headers, or None if the column holds something other than a JSON object."""
     size_bytes: int
     batch: str | None
-    """The mark that names the row's batch, or None. A marked row may have been sent."""
+    """The identity, as JSON, of the record batch that the row was assigned to, or None.
+
+    If it is set, the row may already have been sent.
+    """
     version: int = 0
     """A hash of the content, which shows whether the row was updated since."""
 
@@ -203,13 +215,15 @@ class OutboxTable:
         if id_type not in _ID_TYPES:
             raise CommandFailed(f"the column id of {self.name} must be a whole number or a uuid")
         self._sql_fragments["id"] = _ID_TYPES[id_type]
-        for column, its_type in (("key", key_type), ("value", value_type)):
+        for column, column_type_oid in (("key", key_type), ("value", value_type)):
             self._sql_fragments[column] = f"t.{column}" + "::text" * (
-                its_type not in _UNCONVERTED_TYPE_OIDS
+                column_type_oid not in _UNCONVERTED_TYPE_OIDS
             )
         await self.mark([], None)  # A missing permission shows before there are rows.
         await self.delete([])
-        if await self._execute(_TRY_LOCK_SQL, NAME_LOCK_CLASS, LOCK_CLASS, oid) == [(True,)]:
+        if await self._execute(_TRY_LOCK_SQL, NAME_LOCK_CLASS, OID_ADVISORY_LOCK_CLASS, oid) == [
+            (True,)
+        ]:
             return True
         await self._execute("SELECT pg_advisory_unlock_all()")
         return False
@@ -218,15 +232,19 @@ class OutboxTable:
         """Keep the session alive."""
         await self._execute("SELECT")
 
-    async def next_rows(self, held_topics: list[str], held_ids: list[RowId]) -> list[OutboxRow]:
-        """Return the next rows to send. Raises TableChanged.
+    async def next_rows(
+        self, postponed_topics: list[str], postponed_row_ids: list[RowId]
+    ) -> list[OutboxRow]:
+        """Return the next outbox rows to send. Raises TableChanged.
 
         Rows of an unfinished attempt, whose `batch` column is set, come first, one topic at a time.
-        Otherwise return the oldest rows. `held_topics` and `held_ids` are skipped, and so are rows with
-        the key of a held row.
+        Otherwise return the oldest rows. The postponed topics `postponed_topics` and the postponed rows
+        `postponed_row_ids` are skipped, and so are rows with the topic and key of a postponed row.
         """
-        raw_rows = await self._execute(_MARKED_ROWS_SQL, held_topics) or await self._execute(
-            _OLDEST_ROWS_SQL, held_topics, held_ids, ROUND_ROWS, ROUND_BYTES
+        raw_rows = await self._execute(
+            _ROWS_WITH_BATCH_ID_SQL, postponed_topics
+        ) or await self._execute(
+            _OLDEST_ROWS_SQL, postponed_topics, postponed_row_ids, ROUND_ROWS, ROUND_BYTES
         )
         if raw_rows and await self._read_oid_and_column_types() != self._oid_and_column_types:
             raise TableChanged
@@ -240,14 +258,18 @@ class OutboxTable:
         acquired.
         """
         async with self._connection.transaction():
-            states_by_id = {
-                id_: state
-                for id_, *state in await self._execute(_LOCK_ROWS_SQL, [row.id for row in rows])
+            batch_and_version_by_id = {
+                id_: batch_and_version
+                for id_, *batch_and_version in await self._execute(
+                    _LOCK_ROWS_SQL, [row.id for row in rows]
+                )
             }
             acquired_ids = {
-                row.id for row in rows if states_by_id.get(row.id) == [row.batch, row.version]
+                row.id
+                for row in rows
+                if batch_and_version_by_id.get(row.id) == [row.batch, row.version]
             }
-            skipped_ids = [row.id for row in rows if row.id not in states_by_id]
+            skipped_ids = [row.id for row in rows if row.id not in batch_and_version_by_id]
             busy_rows = (
                 await self._execute(f"SELECT id FROM {{table}} {_WHERE_IDS_SQL}", skipped_ids)
                 if skipped_ids

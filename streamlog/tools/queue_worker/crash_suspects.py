@@ -16,7 +16,10 @@ if TYPE_CHECKING:
     from streamlog.client.queues.message import Message
 
 SUSPECTS_MAX: Final = 65_536
-"""Beyond this number, the oldest suspects are forgotten."""
+"""The most messages that are remembered as possible causes of a worker's crash.
+
+Beyond this number, the oldest are forgotten.
+"""
 
 
 class CrashSuspects:
@@ -28,7 +31,7 @@ class CrashSuspects:
     def __init__(self) -> None:
         self._checksums = RawArray(c_uint32, SUSPECTS_MAX)
         self._added_count = RawValue(c_uint64)
-        self._cached_count = 0
+        self._added_count_when_cached = 0
         self._cached_checksums: set[int] = set()
 
     def add(self, checksum: int) -> None:
@@ -37,8 +40,8 @@ class CrashSuspects:
         self._added_count.value += 1
 
     def __contains__(self, checksum: int) -> bool:
-        if (added_count := self._added_count.value) != self._cached_count:
-            self._cached_count, self._cached_checksums = (
+        if (added_count := self._added_count.value) != self._added_count_when_cached:
+            self._added_count_when_cached, self._cached_checksums = (
                 added_count,
                 set(self._checksums[: min(added_count, SUSPECTS_MAX)]),
             )
@@ -53,9 +56,9 @@ class WorkerInFlightMessages:
 
     def __init__(self, suspects: CrashSuspects, concurrency: int) -> None:
         self._suspects = suspects
-        slots = 2 * concurrency  # A handler begins while its predecessor's message is settled.
-        self._checksums = RawArray(c_uint32, slots)
-        self._messages: list[Message[Any] | None] = [None] * slots
+        slot_count = 2 * concurrency  # A handler begins while its predecessor's message is settled.
+        self._checksums = RawArray(c_uint32, slot_count)
+        self._messages: list[Message[Any] | None] = [None] * slot_count
         self._last_slot_index = 0
 
     def record_arrival(self, message: Message[Any]) -> bool:
@@ -66,7 +69,9 @@ class WorkerInFlightMessages:
         """
         for _ in self._messages:
             self._last_slot_index = (self._last_slot_index + 1) % len(self._messages)
-            if (previous := self._messages[self._last_slot_index]) is None or previous.is_settled:
+            if (
+                slot_occupant := self._messages[self._last_slot_index]
+            ) is None or slot_occupant.is_settled:
                 break
         checksum = crc32(message.id.encode()) or 1  # 0 marks an empty slot.
         self._messages[self._last_slot_index] = message

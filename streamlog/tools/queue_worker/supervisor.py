@@ -179,10 +179,10 @@ class WorkerSupervisor:
             if ready_count == self._process_count and not self._has_printed_ready:
                 self._has_printed_ready = True
                 options = self._worker_options
-                processes = (
+                process_count_text = (
                     "1 process" if self._process_count == 1 else f"{self._process_count} processes"
                 )
-                handlers = format_count(options.concurrency, "handler")
+                handler_count_text = format_count(options.concurrency, "handler")
                 self._print_status(
-                    f"working on {options.queue}: {processes}, up to {handlers} in each"
+                    f"working on {options.queue}: {process_count_text}, up to {handler_count_text} in each"
                 )

@@ -51,7 +51,9 @@ def stop_signals() -> list[signal.Signals]:
 
 
 def run_worker_process(
-    assignment: WorkerProcessOptions, parent: Connection, held_messages: WorkerInFlightMessages
+    worker_options: WorkerProcessOptions,
+    supervisor_pipe: Connection,
+    in_flight_messages: WorkerInFlightMessages,
 ) -> None:
     """Run the user's handler on the queue until a signal arrives or the supervisor process dies.
 
@@ -61,36 +63,36 @@ def run_worker_process(
     from streamlog.client import ClientError
 
     signal.signal(signal.SIGINT, signal.SIG_DFL)  # Nothing is leased yet, so it can simply end.
-    threading.Thread(target=_stop_when_parent_dies, args=(parent,), daemon=True).start()
+    threading.Thread(target=_stop_when_parent_dies, args=(supervisor_pipe,), daemon=True).start()
     pid = os.getpid()
     try:
         # The first two entries are the standard library, which a user's queue.py must not hide.
         sys.path.insert(2, str(Path.cwd()))
-        worker = _Worker(assignment, parent, held_messages)
+        worker = _Worker(worker_options, supervisor_pipe, in_flight_messages)
         _configure_logging()
         worker.run()
     except (CommandFailed, ClientError) as error:
         failure = error if isinstance(error, CommandFailed) else CommandFailed(str(error))
-        _report_to_parent(parent, (failure.message, failure.exit_code))
+        _report_to_parent(supervisor_pipe, (failure.message, failure.exit_code))
         sys.exit(failure.exit_code)
     finally:
         if os.getpid() == pid:  # A handler may have forked this process.
-            _report_to_parent(parent, EXITING_REPORT)
+            _report_to_parent(supervisor_pipe, EXITING_REPORT)
 
 
-def _stop_when_parent_dies(parent: Connection) -> None:
+def _stop_when_parent_dies(supervisor_pipe: Connection) -> None:
     """Block until the supervisor process dies, and then send SIGTERM to this process.
 
     The supervisor never writes to the pipe, so the read ends only when the pipe closes.
     """
     with suppress(EOFError, OSError):
-        parent.recv()
+        supervisor_pipe.recv()
     os.kill(os.getpid(), signal.SIGTERM)
 
 
-def _report_to_parent(parent: Connection, report: object) -> None:
+def _report_to_parent(supervisor_pipe: Connection, report: object) -> None:
     with suppress(OSError):
-        parent.send(report)
+        supervisor_pipe.send(report)
 
 
 class _Worker:
@@ -134,20 +136,20 @@ class _Worker:
             asyncio.run(self._run_async())
             return
         with Queue(name=self._process_options.queue, **self._process_options.connection()) as queue:
-            retire = self._stop_on_signals(queue.stop)
-            queue.run(handler, on_stuck=retire, **self._options)
+            stop_and_request_replacement = self._stop_on_signals(queue.stop)
+            queue.run(handler, on_stuck=stop_and_request_replacement, **self._options)
 
     async def _run_async(self) -> None:
         from streamlog.client import Queue
 
         loop = asyncio.get_running_loop()
-        connection = self._process_options.connection()
+        connection_arguments = self._process_options.connection()
 
         def stop() -> None:
             if not loop.is_closed():
                 loop.call_soon_threadsafe(queue.stop)
 
-        async with Queue(name=self._process_options.queue, **connection) as queue:
+        async with Queue(name=self._process_options.queue, **connection_arguments) as queue:
             self._stop_on_signals(stop)
             await queue.run(self._handler, **self._options)
 
@@ -223,6 +225,8 @@ class _FieldsFormatter(logging.Formatter):
 
 def _configure_logging() -> None:
     """Log to standard error, unless the handler's module has configured logging."""
-    output = logging.StreamHandler()
-    output.setFormatter(_FieldsFormatter("%(asctime)s [%(process)d] %(levelname)s %(message)s"))
-    logging.basicConfig(level=logging.INFO, handlers=[output])
+    stderr_handler = logging.StreamHandler()
+    stderr_handler.setFormatter(
+        _FieldsFormatter("%(asctime)s [%(process)d] %(levelname)s %(message)s")
+    )
+    logging.basicConfig(level=logging.INFO, handlers=[stderr_handler])

@@ -48,7 +48,10 @@ FIELDS_BY_SECTION: Final[dict[str, DefinitionItem]] = {
     "permissions": {**_PERMISSION_FIELDS, "configure": str},
     "topic_permissions": {**_PERMISSION_FIELDS, "exchange": str},
 }
-"""The default of each field, or its type if it is required."""
+"""The fields of an item in each section of RabbitMQ's definitions file, by section name.
+
+Each field maps to its default value, or to its type if the field is required.
+"""
 _TYPE_NAMES: Final = {str: "text", bool: "true or false", int: "a whole number", dict: "an object"}
 _EXPORT_HINT: Final = "make it with 'rabbitmqctl export_definitions definitions.json'"
 
@@ -103,20 +106,20 @@ def _dict_or_empty(value: object) -> DefinitionItem:
 
 
 def _parse_item(
-    item_label: str, raw_item: object, fields: DefinitionItem, vhost: str | None
+    item_label: str, raw_item: object, defaults_by_field: DefinitionItem, vhost: str | None
 ) -> DefinitionItem:
     if not isinstance(raw_item, dict):
         raise UnusableFile(f"has {item_label}, which must be an object")
     # Erlang writes an empty object as an empty list.
     definition = {
-        **fields,
+        **defaults_by_field,
         "vhost": vhost,
         **{key: value for key, value in raw_item.items() if value not in (None, [])},
     }
-    if "vhost" in fields and definition["vhost"] is None:
+    if "vhost" in defaults_by_field and definition["vhost"] is None:
         hint = "as in the export of a single virtual host; name that one with --vhost"
         raise UnusableFile(f"has {item_label} without a 'vhost', {hint}")
-    for name, default in fields.items():
+    for name, default in defaults_by_field.items():
         expected_type = default if isinstance(default, type) else type(default)
         if type(definition[name]) is not expected_type or (
             expected_type is str and not is_utf8_encodable(definition[name])

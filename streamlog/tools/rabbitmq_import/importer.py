@@ -1,4 +1,4 @@
-"""Compares a plan with the cluster, and creates what is missing.
+"""Compares the objects of a RabbitMQ import with the cluster, and creates those that are missing.
 
 An import never changes or deletes anything, so one that was interrupted can simply be repeated.
 """
@@ -18,7 +18,7 @@ from streamlog.tools.rabbitmq_import.permissions import NO_LOGIN_REMARK, ROUTING
 from streamlog.tools.rabbitmq_import.plan import RabbitImportPlan, RabbitImportStep
 
 ENTRIES_PER_CALL: Final = 1_000
-_SAME_USER_REMARK: Final = (
+_EXISTING_USER_REMARK: Final = (
     "These users already exist, and the imported ACLs are added to theirs. They keep their passwords."
     " If one has none yet, set it with 'streamlog user password USER --prompt'."
 )
@@ -84,10 +84,14 @@ def _skip_own_acls(plan: RabbitImportPlan, principal: str) -> None:
         plan.steps = [step for step in plan.steps if step not in own_acls_by_step]
         for step in own_acls_by_step:
             plan.add_remark(_OWN_ACLS_REMARK, step.label)
-        label = f"user {principal.removeprefix(USER_PREFIX)!r} "
+        user_label_prefix = f"user {principal.removeprefix(USER_PREFIX)!r} "
         plan.retract_remarks(
             ROUTING_KEYS_REMARK,
-            [subject for subject in plan.remarks[ROUTING_KEYS_REMARK] if subject.startswith(label)],
+            [
+                subject
+                for subject in plan.remarks[ROUTING_KEYS_REMARK]
+                if subject.startswith(user_label_prefix)
+            ],
         )
 
 
@@ -104,7 +108,7 @@ def _compare_users_and_acls(plan: RabbitImportPlan, entries: Sequence[AccessEntr
         if step.entry and step.entry.key in existing_keys:
             step.state = "existing"
             if step.kind == "user":
-                plan.add_remark(_SAME_USER_REMARK, step.label)
+                plan.add_remark(_EXISTING_USER_REMARK, step.label)
         elif (
             isinstance(step.entry, Acl)
             and step.entry.deny
@@ -140,31 +144,37 @@ async def apply_import_plan(admin: Admin, plan: RabbitImportPlan) -> None:
         "binding": admin.declare_binding,
     }
     new_steps = [step for step in plan.steps if step.state == "new"]
-    stages = [[step for step in new_steps if step.kind == kind] for kind in methods_by_kind]
+    steps_per_kind = [[step for step in new_steps if step.kind == kind] for kind in methods_by_kind]
     await apply_in_stages(
-        stages, lambda step: _attempt_steps([step], methods_by_kind[step.kind](**step.options))
+        steps_per_kind,
+        lambda step: _attempt_steps([step], methods_by_kind[step.kind](**step.options)),
     )
     access_steps = [step for step in new_steps if step.entry]
     for batch_start in range(0, len(access_steps), ENTRIES_PER_CALL):
-        batch = access_steps[batch_start : batch_start + ENTRIES_PER_CALL]
+        step_batch = access_steps[batch_start : batch_start + ENTRIES_PER_CALL]
         await _attempt_steps(
-            batch, admin.alter_access(put=[step.entry for step in batch if step.entry])
+            step_batch, admin.alter_access(put=[step.entry for step in step_batch if step.entry])
         )
-        if batch[0].error:  # The remaining grants may depend on a denial in this batch.
-            _record_outcome(access_steps[batch_start:], batch[0].error)
+        if step_batch[0].error:  # The remaining grants may depend on a denial in this batch.
+            _record_outcome(access_steps[batch_start:], step_batch[0].error)
             return
 
 
-async def _attempt_steps(steps: Sequence[RabbitImportStep], call: Awaitable[object]) -> None:
+async def _attempt_steps(steps: Sequence[RabbitImportStep], admin_call: Awaitable[object]) -> None:
     """Await the admin call that carries out these steps, and record its outcome in them.
 
     An error that would also fail every other step is raised instead.
     """
     try:
-        await call
+        await admin_call
     except ClientError as error:
-        is_old = error.reason == Reason.UNSUPPORTED_VERSION.name
-        if error.retriable or error.indefinite or is_old or isinstance(error, AuthenticationFailed):
+        is_unsupported_version = error.reason == Reason.UNSUPPORTED_VERSION.name
+        if (
+            error.retriable
+            or error.indefinite
+            or is_unsupported_version
+            or isinstance(error, AuthenticationFailed)
+        ):
             raise
         _record_outcome(steps, error.message)
     else:

@@ -46,7 +46,7 @@ _TAGS_REMARK: Final = (
 _INVALID_NAME_REMARK: Final = (
     "These users or permissions are left out, because a name is not allowed."
 )
-_NARROWER_REMARK: Final = (
+_PARTIAL_PERMISSION_REMARK: Final = (
     "ACLs match only names and prefixes, so these permissions are imported in part or not at all."
     " Grant what is missing with 'streamlog acl allow'."
 )
@@ -88,39 +88,43 @@ def translate_pattern(
     keys, which can be empty, unlike the names of queues and exchanges.
     """
     alternatives = _expand_alternatives(pattern or "^$")
-    matches = list[NameOrPrefix]()
-    is_complete = bool(alternatives)
+    names_and_prefixes = list[NameOrPrefix]()
+    is_fully_translated = bool(alternatives)
     for alternative in alternatives:
         if alternative.lstrip("^").rstrip("$") == ".+" and not may_be_empty:
             return [_MATCH_ALL], True
         if (regex_match := _LITERAL_OR_PREFIX.fullmatch(alternative)) is None:
-            is_complete = False
+            is_fully_translated = False
             continue
         start_anchor, literal, wildcard, end_anchor = regex_match.groups()
-        match = NameOrPrefix(re.sub(r"\\(.)", r"\1", literal), bool(wildcard or not end_anchor))
-        if match == _MATCH_ALL:
-            return [match], True
-        is_complete &= bool(start_anchor) and "." not in literal.replace(r"\.", "")
-        matches += [match] * bool(literal)
-    return list(dict.fromkeys(matches)), is_complete
+        name_or_prefix = NameOrPrefix(
+            re.sub(r"\\(.)", r"\1", literal), bool(wildcard or not end_anchor)
+        )
+        if name_or_prefix == _MATCH_ALL:
+            return [name_or_prefix], True
+        is_fully_translated &= bool(start_anchor) and "." not in literal.replace(r"\.", "")
+        names_and_prefixes += [name_or_prefix] * bool(literal)
+    return list(dict.fromkeys(names_and_prefixes)), is_fully_translated
 
 
 def _expand_alternatives(pattern: str) -> list[str]:
     """Expand a regular expression such as `a(b|c)` to ["ab", "ac"], or return [] if it is too complex."""
     if re.search(r"\[|\\[()|\\Q]|\\$", pattern):
         return []
-    texts = [f"({pattern})"]
+    patterns_to_expand = [f"({pattern})"]
     alternatives = list[str]()
-    for text in texts:
-        if len(texts) > ALTERNATIVES_MAX:
+    for partial_pattern in patterns_to_expand:
+        if len(patterns_to_expand) > ALTERNATIVES_MAX:
             return []
-        if group := _REGEX_GROUP.search(text):
-            texts += [
-                text[: group.start()] + branch + text[group.end() :]
-                for branch in group[1].split("|")
+        if group_match := _REGEX_GROUP.search(partial_pattern):
+            patterns_to_expand += [
+                partial_pattern[: group_match.start()]
+                + branch
+                + partial_pattern[group_match.end() :]
+                for branch in group_match[1].split("|")
             ]
         else:
-            alternatives.append(text)
+            alternatives.append(partial_pattern)
     return alternatives
 
 
@@ -171,26 +175,30 @@ def _granting_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterat
     label = f"user {user!r} in {vhost!r}"
     vhost_prefix = stored_name(vhost, "")
     for field, operations in _OPERATIONS.items():
-        matches, is_complete = translate_pattern(permission[field])
+        names_and_prefixes, is_fully_translated = translate_pattern(permission[field])
         resources = []
-        for name, is_prefix in matches:
+        for name, is_prefix in names_and_prefixes:
             if name != _DEFAULT_EXCHANGE:
                 resources.append((ResourceType.EXCHANGE, exchange_resource(vhost, name), is_prefix))
                 if is_prefix and stored_name(vhost, name) != vhost_prefix + name:
-                    is_complete = False  # The topics of such queues do not have this prefix.
+                    is_fully_translated = (
+                        False  # The topics of such queues do not have this prefix.
+                    )
                 else:
                     resources.append((ResourceType.TOPIC, stored_name(vhost, name), is_prefix))
         if field == "write" and any(
-            match.name and match.covers(_DEFAULT_EXCHANGE) for match in matches
+            name_or_prefix.name and name_or_prefix.covers(_DEFAULT_EXCHANGE)
+            for name_or_prefix in names_and_prefixes
         ):
             resources.append((ResourceType.TOPIC, vhost_prefix, True))
             plan.add_remark(_ANY_QUEUE_REMARK, label)
-        if not is_complete:
+        if not is_fully_translated:
             granted_names = (
                 ", ".join(name + "*" * is_prefix for _, name, is_prefix in resources) or "nothing"
             )
             plan.add_remark(
-                _NARROWER_REMARK, f"{label}: {field} {permission[field]} grants {granted_names}"
+                _PARTIAL_PERMISSION_REMARK,
+                f"{label}: {field} {permission[field]} grants {granted_names}",
             )
         yield from (
             Acl(USER_PREFIX + user, operation, *resource)

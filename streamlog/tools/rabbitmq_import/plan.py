@@ -1,4 +1,4 @@
-"""Describes what an import will create, and what it cannot take over."""
+"""Describes what an import of RabbitMQ's definitions will create, and what it must leave out."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Any, Final, Literal
 from streamlog.model.access.entries import AccessEntry
 
 DEFINITION_KINDS: Final = ("virtual host", "exchange", "queue", "binding", "user", "ACL")
-"""Things are created in this order."""
+"""The kinds of object that an import from RabbitMQ creates, in the order of their creation."""
 
 
 @dataclass(slots=True, eq=False)
@@ -33,9 +33,12 @@ class RabbitImportPlan:
 
     steps: list[RabbitImportStep] = field(default_factory=list)
     remarks: dict[str, dict[str, None]] = field(default_factory=dict)
-    """The subjects that need the operator's attention, grouped by their explanation."""
+    """The import's warnings. Each explanation maps to the labels of the objects that it concerns.
+
+    The inner dict is used as an ordered set.
+    """
     has_policies: bool = False
-    """Whether a policy sets something that an argument could set instead."""
+    """Whether a RabbitMQ policy gives a queue or an exchange a setting that can become an argument."""
 
     def add_remark(self, explanation: str, subject: str) -> None:
         """Warn in the import's report that `subject` is left out, or will behave differently."""

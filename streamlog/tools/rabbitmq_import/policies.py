@@ -1,7 +1,8 @@
-"""Works out which arguments would have the effect of RabbitMQ's policies.
+"""Converts RabbitMQ's policies to equivalent arguments of queues and exchanges.
 
 Of the policies that match a queue or an exchange, only the one with the highest priority applies.
-One operator policy applies in addition. Where several give a limit, the lowest counts.
+One operator policy applies in addition. If a limit is set more than once, by policies or by the queue's
+own arguments, the lowest is used.
 """
 
 from __future__ import annotations
@@ -21,10 +22,16 @@ _LIMIT_KEYS: Final = (
     "delivery-limit",
     "consumer-timeout",
 )
-_OTHER_KEYS: Final = ("overflow", "dead-letter-exchange", "dead-letter-routing-key")
+_OVERFLOW_AND_DEAD_LETTER_KEYS: Final = (
+    "overflow",
+    "dead-letter-exchange",
+    "dead-letter-routing-key",
+)
 _RETRY_KEYS: Final = ("delayed-retry-type", "delayed-retry-min", "delayed-retry-max")
 _ARGUMENT_NAMES: Final = {
-    "queue": {key: f"x-{key}" for key in (*_LIMIT_KEYS, *_OTHER_KEYS, *_RETRY_KEYS)},
+    "queue": {
+        key: f"x-{key}" for key in (*_LIMIT_KEYS, *_OVERFLOW_AND_DEAD_LETTER_KEYS, *_RETRY_KEYS)
+    },
     "exchange": {"alternate-exchange": "alternate-exchange"},
 }
 _APPLIED_REMARK: Final = (
@@ -54,7 +61,7 @@ class PolicyTranslator:
     def __init__(self, definitions: Definitions, plan: RabbitImportPlan, *, applies: bool) -> None:
         self._plan = plan
         self._applies_policies = applies
-        self._layers = [
+        self._user_and_operator_policies = [
             self._compile_policies(definitions[section])
             for section in ("policies", "operator_policies")
         ]
@@ -89,13 +96,16 @@ class PolicyTranslator:
         """
         declared_arguments: DefinitionItem = definition["arguments"]
         merged_arguments = dict(declared_arguments)
-        targets = ["all", f"{kind}s"]
+        matching_apply_to_values = ["all", f"{kind}s"]
         if kind == "queue":
-            targets.append(f"{declared_arguments.get('x-queue-type', 'classic')}_queues")
-        for layer in self._layers:
-            for pattern, policy in layer:
+            matching_apply_to_values.append(
+                f"{declared_arguments.get('x-queue-type', 'classic')}_queues"
+            )
+        for policies_by_priority in self._user_and_operator_policies:
+            for pattern, policy in policies_by_priority:
                 is_in_scope = (
-                    policy["vhost"] == definition["vhost"] and policy["apply-to"] in targets
+                    policy["vhost"] == definition["vhost"]
+                    and policy["apply-to"] in matching_apply_to_values
                 )
                 if is_in_scope and pattern.search(definition["name"]):
                     _merge_policy(merged_arguments, policy["definition"], _ARGUMENT_NAMES[kind])

@@ -1,4 +1,7 @@
-"""Turns RabbitMQ's definitions into a plan, without asking the cluster."""
+"""Turns RabbitMQ's exported definitions into a list of objects to create, and warnings.
+
+It does not contact the cluster.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,9 @@ _TEMPORARY_REMARK: Final = (
 )
 _RESERVED_REMARK: Final = "These are left out, because their names are reserved."
 _UNSUPPORTED_REMARK: Final = "These are left out, because their definitions are not supported."
-_UNBOUND_REMARK: Final = "These bindings are left out together with their source or destination."
+_SKIPPED_BINDING_REMARK: Final = (
+    "These bindings are left out together with their source or destination."
+)
 _NO_EFFECT_REMARK: Final = "These arguments are kept, but have no effect."
 _PRIORITIES_REMARK: Final = (
     f"These queues treat all priorities from {PRIORITY_LEVELS_MAX - 1} upward as equal."
@@ -54,8 +59,8 @@ def build_import_plan(
 ) -> RabbitImportPlan:
     """Return a plan with a step for each definition to import, and remarks about the others."""
     plan = RabbitImportPlan()
-    left_out = set[tuple[str, str, str]]()
-    policies = PolicyTranslator(definitions, plan, applies=applies_policies)
+    skipped_queues_and_exchanges = set[tuple[str, str, str]]()
+    policy_translator = PolicyTranslator(definitions, plan, applies=applies_policies)
     used_vhosts = (
         definition["vhost"]
         for section in ("exchanges", "queues", "bindings")
@@ -71,8 +76,8 @@ def build_import_plan(
         for definition in definitions[f"{kind}s"]:
             if kind == EXCHANGE and definition["name"] in names.BUILT_IN_EXCHANGES:
                 continue
-            if not _add_queue_or_exchange_step(plan, policies, kind, definition):
-                left_out.add((definition["vhost"], kind, definition["name"]))
+            if not _add_queue_or_exchange_step(plan, policy_translator, kind, definition):
+                skipped_queues_and_exchanges.add((definition["vhost"], kind, definition["name"]))
             elif (
                 vhosts[definition["vhost"]].get("default_queue_type") == "quorum"
                 and definition["arguments"].get("x-queue-type") == "quorum"
@@ -80,7 +85,7 @@ def build_import_plan(
                 plan.add_remark(_DEFAULT_TYPE_REMARK, label_of(kind, definition))
     for definition in definitions["bindings"]:
         if definition["source"]:  # The default exchange has its bindings anyway.
-            _add_binding(plan, definition, left_out)
+            _add_binding(plan, definition, skipped_queues_and_exchanges)
     if with_users:
         add_access_steps(definitions, plan)
     _warn_of_skipped_parameters(definitions, plan)
@@ -88,14 +93,17 @@ def build_import_plan(
 
 
 def _add_queue_or_exchange_step(
-    plan: RabbitImportPlan, policies: PolicyTranslator, kind: str, definition: DefinitionItem
+    plan: RabbitImportPlan,
+    policy_translator: PolicyTranslator,
+    kind: str,
+    definition: DefinitionItem,
 ) -> bool:
     label = label_of(kind, definition)
     if skip_reason := _why_left_out(kind, definition):
         plan.add_remark(skip_reason, label)
         return False
     options = {name: definition[name] for name in ("name", "vhost", "durable", "auto_delete")}
-    options["arguments"] = arguments = policies.arguments_of(kind, definition)
+    options["arguments"] = arguments = policy_translator.arguments_of(kind, definition)
     try:
         names.check_name(kind, definition["name"])
         arguments_json = serialize_arguments(parse_arguments(json.dumps(arguments)))
@@ -135,23 +143,32 @@ def _is_reserved_name(kind: str, name: str) -> bool:
 
 
 def _add_binding(
-    plan: RabbitImportPlan, binding: DefinitionItem, left_out: set[tuple[str, str, str]]
+    plan: RabbitImportPlan,
+    binding: DefinitionItem,
+    skipped_queues_and_exchanges: set[tuple[str, str, str]],
 ) -> None:
     vhost = binding["vhost"]
     source = binding["source"]
-    key = binding["routing_key"]
-    kind = binding["destination_type"]
+    routing_key = binding["routing_key"]
+    destination_kind = binding["destination_type"]
     destination = binding["destination"]
-    label = f"binding from {source!r} to {kind} {destination!r} with the key {key!r} in {vhost!r}"
-    ends = (EXCHANGE, source), (kind, destination)
-    if kind not in (EXCHANGE, QUEUE):
+    label = f"binding from {source!r} to {destination_kind} {destination!r} with the key {routing_key!r} in {vhost!r}"
+    source_and_destination = (EXCHANGE, source), (destination_kind, destination)
+    if destination_kind not in (EXCHANGE, QUEUE):
         plan.add_remark(_UNSUPPORTED_REMARK, f"{label}: destination_type must be queue or exchange")
-    elif any((vhost, *end) in left_out or _is_reserved_name(*end) for end in ends):
-        plan.add_remark(_UNBOUND_REMARK, label)
+    elif any(
+        (vhost, *kind_and_name) in skipped_queues_and_exchanges or _is_reserved_name(*kind_and_name)
+        for kind_and_name in source_and_destination
+    ):
+        plan.add_remark(_SKIPPED_BINDING_REMARK, label)
     else:
         options = {name: binding[name] for name in ("vhost", "source", "destination", "arguments")}
         plan.steps.append(
-            RabbitImportStep("binding", label, options | {"key": key, "destination_kind": kind})
+            RabbitImportStep(
+                "binding",
+                label,
+                options | {"key": routing_key, "destination_kind": destination_kind},
+            )
         )
 
 

@@ -129,8 +129,8 @@ class CsvColumn:
                     f" --decimal-mark . or --decimal-mark , or --column-type '{self.name}=string'"
                 )
             return cell
-        mark = self._decimal_mark or "."
-        if _PLAIN_DECIMAL_BY_MARK[mark].fullmatch(cell):
+        decimal_mark = self._decimal_mark or "."
+        if _PLAIN_DECIMAL_BY_MARK[decimal_mark].fullmatch(cell):
             if "," in cell and self._explicit_decimal_mark is None:
                 self._warn_once("comma", f"has decimal commas: {cell} is stored as a number")
             return cell.replace(",", ".")
@@ -138,12 +138,12 @@ class CsvColumn:
             grouped_match = (
                 None
                 if _IP_ADDRESS.fullmatch(cell)
-                else _GROUPED_NUMBER_BY_MARK[mark].fullmatch(cell)
+                else _GROUPED_NUMBER_BY_MARK[decimal_mark].fullmatch(cell)
             )
             return grouped_match and cell.replace(grouped_match["separator"], "").replace(",", ".")
         if "text" not in self._reported_warning_kinds and not _IP_ADDRESS.fullmatch(cell):
-            forms = (*_GROUPED_NUMBER_BY_MARK.values(), *_PLAIN_DECIMAL_BY_MARK.values())
-            if any(form.fullmatch(cell) for form in forms):
+            number_patterns = (*_GROUPED_NUMBER_BY_MARK.values(), *_PLAIN_DECIMAL_BY_MARK.values())
+            if any(number_pattern.fullmatch(cell) for number_pattern in number_patterns):
                 self._warn_once(
                     "text",
                     f"has {quote_shortened(cell)}, which is stored as text; with --decimal-mark, decimal"
@@ -184,7 +184,7 @@ class CsvColumn:
                 " as text; --null names a marker for missing values, and --column-type sets one type",
             )
 
-    def _warn_once(self, kind: str, note: str) -> None:
-        if kind not in self._reported_warning_kinds:
-            self._reported_warning_kinds.add(kind)
-            self._notify_user(f"the column {self.name!r} {note}")
+    def _warn_once(self, warning_kind: str, warning_text: str) -> None:
+        if warning_kind not in self._reported_warning_kinds:
+            self._reported_warning_kinds.add(warning_kind)
+            self._notify_user(f"the column {self.name!r} {warning_text}")

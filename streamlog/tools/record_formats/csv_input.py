@@ -48,7 +48,7 @@ _DELIMITER_LINE: Final = re.compile(rb'"?sep=([^"\r\n])"?[,;\t]*\s*', re.IGNOREC
 _NUMBER_OR_DATE: Final = re.compile(r"-?[0-9][0-9.,:/T Z+-]*")
 """Matches a number or a date, which is unlikely to be the name of a column."""
 _TOTALS_LABEL: Final = re.compile(r"(grand |sub)?totals?:?|sum:?", re.IGNORECASE)
-_FORCED_TEXT: Final = re.compile(r'="([^"]*)"')
+_SPREADSHEET_TEXT_FORMULA: Final = re.compile(r'="([^"]*)"')
 """Matches ="007", which exports write to keep a spreadsheet from dropping the zeros."""
 
 
@@ -85,13 +85,16 @@ class CsvInput(InputSplitter):
         self._partial_line = bytearray()
         """The start of a line whose end has not arrived."""
         self._first_lines: list[bytes] = []
-        """The first lines of the table, until they show the delimiter."""
+        """The CSV table's first lines, which are buffered until there are enough to detect the delimiter."""
         self._row_splitter: CsvRowSplitter | None = None
         self._item_count = 0
-        """The number of items that `feed` has returned."""
+        """The number of entries that `feed` has returned so far, which is one per line of input."""
         self._header: list[str] = []
         self._columns: list[tuple[str, CsvColumn]] = []
-        """Each column, with its name as JSON and a colon. A column without a name has an empty text."""
+        """For each CSV column, its JSON member prefix, such as `"price":`, and the converter of its cells.
+
+        The prefix is "" for a column without a name.
+        """
         self._required_cell_count = 0
         self._field_indexes: dict[str, int] = {}
         """The index of each column that `--key-field` or `--timestamp-field` names."""
@@ -127,9 +130,9 @@ class CsvInput(InputSplitter):
     def _split_lines(self, block: bytes) -> list[bytes]:
         data = self._utf8_converter.feed(block)
         if not self._item_count and not self._first_lines:
-            start = bytes(self._partial_line[:8]) + data[:8]
+            first_bytes = bytes(self._partial_line[:8]) + data[:8]
             for magic, format_name in _NON_CSV_SIGNATURES.items():
-                if start.startswith(magic) and not self._options.skip_lines:
+                if first_bytes.startswith(magic) and not self._options.skip_lines:
                     raise _unusable_input_error(f"the input is not CSV: it is {format_name}")
         self._partial_line += data
         if block and b"\n" not in data and b"\r" not in data:
@@ -145,10 +148,10 @@ class CsvInput(InputSplitter):
     def _find_table_start(
         self, lines: list[bytes], *, final: bool
     ) -> tuple[list[bytes], list[bytes]]:
-        """Skip the lines above the table, and detect the delimiter once enough lines have arrived.
+        """Skip the lines above the CSV table, and detect the delimiter once enough lines have arrived.
 
-        Return an empty entry for each skipped line, and the table's first lines, or [] if more are
-        needed.
+        Return two lists. The first has `b""` for each skipped line, which keeps line numbers right. The
+        second has the table's first lines, or is empty while more input is needed.
         """
         skipped_lines: list[bytes] = []
         for line in lines:
@@ -177,30 +180,30 @@ class CsvInput(InputSplitter):
             ) from None
         return skipped_lines, first_lines
 
-    def _begin_table(self, rows: list[bytes], line: int) -> None:
+    def _begin_table(self, rows: list[bytes], first_line_number: int) -> None:
         """Set up the columns from the table's first rows, and replace the header row by an empty one.
 
-        `line` is the line number of the first row.
+        `first_line_number` is the line number of the first row.
         """
         assert self._row_splitter is not None
-        sample: list[tuple[int, list[str]]] = []
-        for line_number, row in enumerate(rows[:SAMPLE_ROWS], line):
+        sample_rows: list[tuple[int, list[str]]] = []
+        for line_number, row in enumerate(rows[:SAMPLE_ROWS], first_line_number):
             with suppress(LineUnreadable):  # `parse` reports a bad row later.
                 if any(cells := self._row_splitter.split_cells(row)):
-                    sample.append((line_number, cells))
+                    sample_rows.append((line_number, cells))
         names_source = "--columns"
         try:
             if self._options.columns is not None:
                 names = list(self._options.columns)
             else:
-                names_source = f"the header on line {line}"
+                names_source = f"the header on line {first_line_number}"
                 self._header = self._row_splitter.split_cells(rows[0])
                 rows[0] = b""
-                names = self._header_names(sample[1:SAMPLE_LINES])
+                names = self._header_names(sample_rows[1:SAMPLE_LINES])
             self._make_columns(names)
         except LineUnreadable as error:
             raise _unusable_input_error(f"{names_source} cannot be used: {error}") from None
-        for _, cells in sample:
+        for _, cells in sample_rows:
             for (_, column), cell in zip(self._columns, cells, strict=False):
                 column.infer_decimal_mark(cell)
 
@@ -252,8 +255,9 @@ class CsvInput(InputSplitter):
                 )
             seen_names.add(name.casefold())
         options = self._options
-        types = {
-            find_field_name(name, nonempty_names): kind for name, kind in options.types.items()
+        types_by_column_name = {
+            find_field_name(name, nonempty_names): column_type
+            for name, column_type in options.types.items()
         }
         self._field_indexes = {
             name: names.index(find_field_name(name, nonempty_names)) for name in self._fields.names
@@ -262,7 +266,7 @@ class CsvInput(InputSplitter):
         for name in names:
             column = CsvColumn(
                 name,
-                types.get(name),
+                types_by_column_name.get(name),
                 delimiter=self._row_splitter.delimiter,
                 decimal_mark=options.decimal_mark,
                 note=self._notify_user,
@@ -292,8 +296,8 @@ class CsvInput(InputSplitter):
         if _TOTALS_LABEL.fullmatch(cells[0]) and not self._has_seen_totals_row:
             self._has_seen_totals_row = True
             self._notify_user(f"a row begins with {cells[0]!r}; it is stored like any other row")
-        members = []
-        null = self._options.null
+        json_members = []
+        null_marker = self._options.null
         for index, ((name, column), cell) in enumerate(zip(self._columns, cells, strict=False)):
             if not name:
                 if cell:
@@ -301,15 +305,17 @@ class CsvInput(InputSplitter):
                         f"it has {quote_shortened(cell)} in column {index + 1}, which has no name; --skip-lines"
                         " passes over a title, and --columns names the columns"
                     )
-            elif not cell or cell == null:
+            elif not cell or cell == null_marker:
                 cells[index] = ""
-                members.append(f"{name}null")
-            elif cell[0] == "=" and (forced_text_match := _FORCED_TEXT.fullmatch(cell)):
+                json_members.append(f"{name}null")
+            elif cell[0] == "=" and (
+                forced_text_match := _SPREADSHEET_TEXT_FORMULA.fullmatch(cell)
+            ):
                 cells[index] = forced_text_match[1]
-                members.append(name + json_string(forced_text_match[1]))
+                json_members.append(name + json_string(forced_text_match[1]))
             else:
-                members.append(name + column.cell_to_json(cell))
-        value = f"{{{','.join(members)}}}".encode()
+                json_members.append(name + column.cell_to_json(cell))
+        value = f"{{{','.join(json_members)}}}".encode()
         return self._fields.record(value, lambda name: cells[self._field_indexes[name]] or None)
 
     def _check_width(self, cells: list[str]) -> None:

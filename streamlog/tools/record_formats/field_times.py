@@ -78,15 +78,15 @@ class TimestampFieldParser:
     def _to_unix_ms(self, text: str) -> int | None:
         if self._timestamp_format is not None and self._timestamp_format not in _MS_PER_UNIT:
             return self._datetime_to_ms(datetime.strptime(text, self._timestamp_format), text)  # noqa: DTZ007
-        number = _NUMBER.fullmatch(text)
-        if number is None:
-            iso = re.sub(r" ?(UTC|GMT|z)$", "Z", text)
+        number_match = _NUMBER.fullmatch(text)
+        if number_match is None:
+            iso_text = re.sub(r" ?(UTC|GMT|z)$", "Z", text)
             return (
                 None
                 if self._timestamp_format
-                else self._datetime_to_ms(datetime.fromisoformat(iso), text)
+                else self._datetime_to_ms(datetime.fromisoformat(iso_text), text)
             )
-        unit = self._timestamp_format or _UNIT_BY_DIGITS.get(len(number[1]))
+        unit = self._timestamp_format or _UNIT_BY_DIGITS.get(len(number_match[1]))
         if unit is None:
             return None
         if self._timestamp_format is None and unit != "ms":

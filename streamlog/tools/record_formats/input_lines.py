@@ -23,10 +23,13 @@ from streamlog.tools.record_formats.input_text import Utf8Converter
 from streamlog.tools.record_formats.parser import LineUnreadable
 
 BLOCK_BYTES: Final = 256 * 1024
-BLOCKS_AHEAD: Final = 4
+READ_AHEAD_BLOCKS_MAX: Final = 4
 """The most blocks that are read ahead of their processing."""
 LINE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""The longest line. No batch could hold a longer one, so it ends the command before memory fills."""
+"""The longest allowed input line, in bytes.
+
+No batch could hold a longer line, so the command fails on one before it fills the memory.
+"""
 BLANK_LINES_MAX: Final = 100_000
 """The most blank lines that are held back until it is known whether the input ends with them."""
 _CONTROL_CHARACTERS: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
@@ -106,7 +109,7 @@ class LineSplitter(InputSplitter):
         self._has_text = False
         """Whether a line that is not blank has arrived."""
         self._pending_blank_lines: list[bytes] = []
-        """The blank lines that are held back."""
+        """The blank lines at the end of the input so far, which are returned only if more text follows."""
         self._partial_line: list[bytes] = []
         self._partial_line_bytes = 0
         self._line_count = 0
@@ -202,7 +205,7 @@ async def read_lines(descriptor: int, splitter: InputSplitter) -> AsyncIterator[
     """
     loop = asyncio.get_running_loop()
     blocks: asyncio.Queue[bytes | OSError] = asyncio.Queue()
-    free_slots = threading.Semaphore(BLOCKS_AHEAD)
+    free_slots = threading.Semaphore(READ_AHEAD_BLOCKS_MAX)
 
     def read() -> None:
         block: bytes | OSError = b"more"

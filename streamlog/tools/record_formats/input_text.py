@@ -12,13 +12,13 @@ from typing import Final
 from streamlog.files.small_files import ENCODING_PROBE_BYTES, detect_encoding
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
-_UNDECODABLE_BASE: Final = 0xDC00
+_UNDECODABLE_BYTE_SURROGATE_BASE: Final = 0xDC00
 """The first of the lone surrogates that stand for undecodable bytes. No text contains them."""
 
 
 def _mark_undecodable_byte(error: UnicodeError) -> tuple[str, int]:
     assert isinstance(error, UnicodeDecodeError)
-    return chr(_UNDECODABLE_BASE + error.object[error.start]), error.end
+    return chr(_UNDECODABLE_BYTE_SURROGATE_BASE + error.object[error.start]), error.end
 
 
 codecs.register_error("streamlog.mark", _mark_undecodable_byte)
@@ -34,7 +34,10 @@ class Utf8Converter:
         """Create a converter for the given encoding, if any. Raises CommandFailed if it is unknown."""
         self._encoding = encoding
         self._first_bytes: bytes | None = b""
-        """The first bytes, until they show whether there is a byte-order mark."""
+        """The input's first bytes, buffered until they show whether there is a byte-order mark.
+
+        It is None once that is known.
+        """
         self._decoder: codecs.IncrementalDecoder | None = None
         self.error = ""
         """The reason why the input after the last returned text cannot be converted."""
@@ -70,17 +73,19 @@ class Utf8Converter:
     def _choose_decoder(self, head: bytes) -> bytes:
         """Detect the encoding from the input's first bytes, and return them without a byte-order mark."""
         encoding = self._encoding
-        wide, mark_bytes = detect_encoding(head)
-        if mark_bytes:
-            head = head[mark_bytes:]
-            encoding = None if wide == "utf-8" else wide
-        elif wide is not None and encoding is None:
+        detected_encoding, bom_length_bytes = detect_encoding(head)
+        if bom_length_bytes:
+            head = head[bom_length_bytes:]
+            encoding = None if detected_encoding == "utf-8" else detected_encoding
+        elif detected_encoding is not None and encoding is None:
             self.error = (
                 "it looks like UTF-16 without a byte-order mark: --encoding utf-16 reads it,"
                 " --raw stores the bytes as they are"
             )
         elif encoding is not None and codecs.lookup(encoding).name in {"utf-16", "utf-32"}:
-            encoding = wide or f"{codecs.lookup(encoding).name}-le"  # Windows writes little-endian.
+            encoding = (
+                detected_encoding or f"{codecs.lookup(encoding).name}-le"
+            )  # Windows writes little-endian.
         if encoding is not None:
             self._encoding = encoding
             self._decoder = _new_decoder(encoding)
@@ -93,7 +98,7 @@ class Utf8Converter:
             return text.encode()
         except UnicodeEncodeError as error:
             self.error = (
-                f"its byte 0x{ord(text[error.start]) - _UNDECODABLE_BASE:02x} is not valid in {self._encoding}:"
+                f"its byte 0x{ord(text[error.start]) - _UNDECODABLE_BYTE_SURROGATE_BASE:02x} is not valid in {self._encoding}:"
                 " --encoding names another one, --raw stores the bytes as they are"
             )
             return text[: error.start].encode()
@@ -105,6 +110,6 @@ def _new_decoder(encoding: str) -> codecs.IncrementalDecoder:
 
 def _may_begin_with_bom(head: bytes) -> bool:
     return b"\0" in head or any(
-        mark.startswith(head)
-        for mark in (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+        byte_order_mark.startswith(head)
+        for byte_order_mark in (codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
     )

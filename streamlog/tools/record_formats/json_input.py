@@ -33,7 +33,7 @@ from streamlog.tools.record_formats.record_fields import KeyAndTimestampFields, 
 
 _LINE_BREAK: Final = re.compile(rb"[\r\n][ \t\r\n]*")
 DROPPED_NAMES_MAX: Final = 100
-"""The most dropped fields that are reported in notes."""
+"""The most names of JSON fields about which the user is warned that they are not stored."""
 
 
 def dict_without_duplicates(members: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -90,7 +90,10 @@ class JsonInput(InputSplitter):
         """
         self._schema_encoded_parts = encoded
         self._warned_base64_parts: set[str] = set()
-        """The parts whose stored bytes have been preferred to their decoded fields."""
+        """The parts ("key", "value") for which the user was warned that their base64 bytes are stored.
+
+        The warning says that changes to the part's decoded JSON field have no effect.
+        """
         self._fields = fields
         self._notify_user = note
         self._objects_are_records = are_records
@@ -102,16 +105,19 @@ class JsonInput(InputSplitter):
         )
         self._object_splitter: JsonObjectSplitter | None = None
         self._first_blocks: list[bytes] | None = []
-        """The first blocks, until they show the layout."""
+        """The first blocks of input, buffered until it is clear whether each line is one JSON object.
+
+        It is None once that is known.
+        """
         self._first_text = b""
         self._item_count = 0
         """The number of objects that `feed` has returned."""
 
-    def _on_line_warning(self, note: str) -> None:
+    def _on_line_warning(self, warning_text: str) -> None:
         if (
             self._objects_are_records
         ):  # A value that is not UTF-8 is refused, and not stored as it is.
-            self._notify_user(note)
+            self._notify_user(warning_text)
 
     def feed(self, block: bytes) -> list[bytes]:
         """Add a block of input, and return the text of each JSON object or line that it completes.
@@ -178,23 +184,23 @@ class JsonInput(InputSplitter):
         """
         for object_text in object_texts:
             with suppress(LineUnreadable):
-                content = self._decode_object(
+                json_object = self._decode_object(
                     _RECORD_DECODER, object_text.decode(errors="surrogateescape")
                 )
-                has_value = "value" in content or "payload" in content
-                foreign_fields, lookalikes = (
-                    unknown_fields(content),
-                    user_fields_named_like_metadata(content),
+                has_value = "value" in json_object or "payload" in json_object
+                non_record_fields, metadata_like_fields = (
+                    unknown_fields(json_object),
+                    user_fields_named_like_metadata(json_object),
                 )
-                self._may_drop_unknown_fields = has_value and has_record_position(content)
+                self._may_drop_unknown_fields = has_value and has_record_position(json_object)
                 self._objects_are_records = has_value and (
-                    self._may_drop_unknown_fields or not foreign_fields + lookalikes
+                    self._may_drop_unknown_fields or not non_record_fields + metadata_like_fields
                 )
                 if has_value and not self._objects_are_records:
                     reason = (
-                        f"a record has no field {quote_names(foreign_fields)}"
-                        if foreign_fields
-                        else f"{quote_names(lookalikes)} would be lost otherwise"
+                        f"a record has no field {quote_names(non_record_fields)}"
+                        if non_record_fields
+                        else f"{quote_names(metadata_like_fields)} would be lost otherwise"
                     )
                     self._notify_user(
                         f"each object is stored whole, because {reason};"
@@ -221,10 +227,10 @@ class JsonInput(InputSplitter):
         try:
             content = decoder.decode(text)
         except json.JSONDecodeError as error:
-            line = f"line {error.lineno} of the object, " if "\n" in text else ""
+            line_text = f"line {error.lineno} of the object, " if "\n" in text else ""
             advice = hint_for_json_mistake(text[error.pos : error.pos + 80])
             raise LineUnreadable(
-                f"it is not JSON: {error.msg.removesuffix(' at')} at {line}column {error.colno}"
+                f"it is not JSON: {error.msg.removesuffix(' at')} at {line_text}column {error.colno}"
                 + (advice or "; -f json reads one object per line, or an array of objects")
             ) from None
         except (ValueError, RecursionError) as error:

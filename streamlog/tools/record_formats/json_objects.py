@@ -1,10 +1,10 @@
-"""Cuts a JSON array, or a series of indented objects, into its objects as the input arrives.
+"""Splits a JSON array, or a series of indented objects, into its objects as the input arrives.
 
-Only brackets and strings are followed here. Whether an object is valid is the parser's question, so
-a bad object can be passed over with `--from-object`.
+Only brackets and strings are tracked here. The JSON parser validates each object later, so the user
+can skip an invalid object with `--from-object`.
 
-Invariant: the objects are the same wherever the blocks end, and at most one unfinished object is
-held in memory.
+Invariant: the result does not depend on how the input is divided into blocks, and at most one
+unfinished object is held in memory.
 """
 
 from __future__ import annotations
@@ -16,8 +16,8 @@ from streamlog.model.json_problems import hint_for_json_mistake
 from streamlog.tools.record_formats.input_lines import LINE_BYTES_MAX
 
 _SPACE: Final = re.compile(rb"[ \t\r\n]*")
-_TO_BRACKET: Final = re.compile(rb'(?:[^"\[\]{}]+|"[^"\\\n]*(?:\\.[^"\\\n]*)*")*')
-_IN_STRING: Final = re.compile(rb'[^"\\\n]*(?:\\.[^"\\\n]*)*')
+_TEXT_BEFORE_NEXT_BRACKET: Final = re.compile(rb'(?:[^"\[\]{}]+|"[^"\\\n]*(?:\\.[^"\\\n]*)*")*')
+_STRING_CONTENT: Final = re.compile(rb'[^"\\\n]*(?:\\.[^"\\\n]*)*')
 _TRANSITIONS: Final = {
     "outside": {b"[": "opened", b"{": "outside"},
     "opened": {b"{": "after object", b"]": "outside"},
@@ -45,10 +45,10 @@ class JsonObjectSplitter:
         """The line on which the unfinished object, or the `error`, begins."""
         self._buffer = bytearray()
         self._state = "outside"
-        self._start = 0
-        """The position of `line` in the buffer. Everything before it is done."""
+        self._unconsumed_start_index = 0
+        """The index in the buffer of the first byte that is not consumed yet, which is on line `line`."""
         self._position = 0
-        self._depth = 0
+        self._open_bracket_count = 0
         self._in_string = False
 
     def feed(self, data: bytes, *, final: bool) -> list[bytes]:
@@ -56,25 +56,27 @@ class JsonObjectSplitter:
         self._buffer += data
         objects = []
         self.lines = []
-        while (self._depth or self._find_object_start()) and self._find_object_end():
-            objects.append(bytes(self._buffer[self._start : self._position]))
+        while (self._open_bracket_count or self._find_object_start()) and self._find_object_end():
+            objects.append(bytes(self._buffer[self._unconsumed_start_index : self._position]))
             self.lines.append(self.line)
             self._mark_consumed()
-        del self._buffer[: self._start]
-        self._position -= self._start
-        self._start = 0
+        del self._buffer[: self._unconsumed_start_index]
+        self._position -= self._unconsumed_start_index
+        self._unconsumed_start_index = 0
         if self.error:
             return objects
         if len(self._buffer) > LINE_BYTES_MAX:
             self.error = f"it is longer than {LINE_BYTES_MAX} bytes, or a bracket is not closed"
-        elif final and (self._depth or self._state != "outside"):
-            expected_ending = "it is complete" if self._depth else "the ] that closes the array"
+        elif final and (self._open_bracket_count or self._state != "outside"):
+            expected_ending = (
+                "it is complete" if self._open_bracket_count else "the ] that closes the array"
+            )
             self.error = f"the input ends before {expected_ending}; the file may be cut off"
         return objects
 
     def _mark_consumed(self) -> None:
-        self.line += self._buffer.count(b"\n", self._start, self._position)
-        self._start = self._position
+        self.line += self._buffer.count(b"\n", self._unconsumed_start_index, self._position)
+        self._unconsumed_start_index = self._position
 
     def _skip(self, pattern: re.Pattern[bytes]) -> bytes:
         """Advance past a match of `pattern`, and return the next byte, or b"" at the buffer's end."""
@@ -102,13 +104,15 @@ class JsonObjectSplitter:
             self._state = _TRANSITIONS[self._state][next_byte]
             self._position += 1
             if next_byte == b"{":
-                self._depth = 1
+                self._open_bracket_count = 1
                 return True
 
     def _find_object_end(self) -> bool:
         """Advance past the current object's closing brace. Return False if the buffer ends first."""
-        while self._depth:
-            next_byte = self._skip(_IN_STRING if self._in_string else _TO_BRACKET)
+        while self._open_bracket_count:
+            next_byte = self._skip(
+                _STRING_CONTENT if self._in_string else _TEXT_BEFORE_NEXT_BRACKET
+            )
             if not next_byte or (next_byte == b"\\" and self._position + 1 == len(self._buffer)):
                 return False
             if next_byte == b'"':
@@ -119,6 +123,6 @@ class JsonObjectSplitter:
                 )
                 return False
             else:
-                self._depth += 1 if next_byte in b"[{" else -1
+                self._open_bracket_count += 1 if next_byte in b"[{" else -1
             self._position += 1
         return True

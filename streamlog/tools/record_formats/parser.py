@@ -31,7 +31,7 @@ TEMPLATE_LETTERS: Final = {
 }
 SHOWN_CHARACTERS_MAX: Final = 60
 LISTED_NAMES_MAX: Final = 12
-_OPTION: Final = "--format"
+_FORMAT_OPTION_NAME: Final = "--format"
 _NUMBER: Final = rb"([0-9]{1,18})"
 _BINARY_ENCODINGS: Final = ("hex", "base64")
 
@@ -100,7 +100,7 @@ def with_defaults(
 ) -> Parser:
     """Return a parser that adds these headers, and fills in a missing partition or timestamp."""
 
-    def parse_complete(line: bytes) -> ParsedRecord | None:
+    def parse_with_defaults(line: bytes) -> ParsedRecord | None:
         if (record := parse(line)) is None:
             return None
         return record._replace(
@@ -109,7 +109,7 @@ def with_defaults(
             timestamp_ms=timestamp_ms if record.timestamp_ms is None else record.timestamp_ms,
         )
 
-    return parse_complete
+    return parse_with_defaults
 
 
 def template_parser(template: str) -> Parser:
@@ -149,7 +149,7 @@ def template_parser(template: str) -> Parser:
 
 def _parse_checked_template(template: str) -> list[TemplatePiece]:
     """Validate a template, and return its pieces without the final newline. Raises CommandFailed."""
-    pieces = parse_template(_OPTION, template, TEMPLATE_LETTERS)
+    pieces = parse_template(_FORMAT_OPTION_NAME, template, TEMPLATE_LETTERS)
     if pieces and isinstance(pieces[-1], TemplateLiteral) and pieces[-1].text.endswith(b"\n"):
         last_literal = TemplateLiteral(pieces[-1].text[:-1].removesuffix(b"\r"))
         pieces = [*pieces[:-1], *([last_literal] if last_literal.text else [])]
@@ -177,16 +177,18 @@ def _parse_checked_template(template: str) -> list[TemplatePiece]:
         for template_piece in pieces
         if isinstance(template_piece, TemplateField)
     ]
-    letters = [name[:2] if name[1] in "kv" else name for name in placeholders]
+    field_identifiers = [
+        placeholder[:2] if placeholder[1] in "kv" else placeholder for placeholder in placeholders
+    ]
     if not placeholders:
         problem = (
             problem
             or "it has no field; give a format's name, such as json, or a template such as '%k=%v'"
         )
-    if len(set(letters)) < len(letters):
+    if len(set(field_identifiers)) < len(field_identifiers):
         problem = problem or "a field occurs twice"
     if problem:
-        raise CommandFailed(f"{_OPTION} {template!r}: {problem}", EXIT_USAGE)
+        raise CommandFailed(f"{_FORMAT_OPTION_NAME} {template!r}: {problem}", EXIT_USAGE)
     return pieces
 
 

@@ -36,8 +36,8 @@ class KeyAndTimestampFields:
         key = None if self.key is None else text_of(self.key)
         timestamp_ms = None
         if self.timestamp_parser is not None:
-            if time := text_of(self.timestamp_parser.field):
-                timestamp_ms = self.timestamp_parser.read(time)
+            if time_text := text_of(self.timestamp_parser.field):
+                timestamp_ms = self.timestamp_parser.read(time_text)
             elif not self.time_is_optional:
                 raise LineUnreadable(
                     f"its {self.timestamp_parser.field!r} is empty; --timestamp gives such records a time"

@@ -1,4 +1,4 @@
-"""Encodes the keys and values that `produce` has read, by the schemas of subjects."""
+"""Encodes the keys and values that `streamlog produce` has read with schemas from the registry."""
 
 from __future__ import annotations
 
@@ -68,7 +68,7 @@ def with_schema_encoding(
     return parse_encoded
 
 
-def encode_with_schema(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+def encode_with_schema(serializer: SchemaSerializer, data: bytes, part: str) -> bytes:
     """Parse a key or value as JSON, and encode it with its schema. Raises LineUnreadable.
 
     If that fails, try the text as a plain string, such as a key without quotes. `part` is "key" or
@@ -79,29 +79,29 @@ def encode_with_schema(serialize: SchemaSerializer, data: bytes, part: str) -> b
     except UnicodeDecodeError:
         raise LineUnreadable(f"its {part} is not UTF-8, so it cannot be read as JSON") from None
     try:
-        return serialize.encode_json(_DECODER.decode(text))
+        return serializer.encode_json(_DECODER.decode(text))
     except SchemaMismatch as error:
         problem = _mismatch_text(part, error)
     except (ValueError, RecursionError, LineUnreadable) as error:
         problem = f"its {part} is not JSON: {error}"
     # A JSON Schema without a `type` accepts any string, and would hide a bad object.
-    if serialize.schema_type != "JSON" or not text.lstrip().startswith(("{", "[")):
+    if serializer.schema_type != "JSON" or not text.lstrip().startswith(("{", "[")):
         with suppress(SchemaMismatch):
-            return serialize.encode_json(text)
+            return serializer.encode_json(text)
     raise LineUnreadable(problem)
 
 
-def _encode_csv_row(serialize: SchemaSerializer, data: bytes, part: str) -> bytes:
+def _encode_csv_row(serializer: SchemaSerializer, data: bytes, part: str) -> bytes:
     """Encode a CSV row without its empty cells, so that those fields get their defaults."""
     cells: dict[str, Any] = _DECODER.decode(data.decode())
     try:
-        return serialize.encode_json(
+        return serializer.encode_json(
             {name: cell for name, cell in cells.items() if cell is not None}
         )
     except SchemaMismatch as error:
-        is_guessed = isinstance(cells.get(error.field), int | float)
+        was_read_as_number = isinstance(cells.get(error.field), int | float)
         advice = f"; --column-type '{error.field}=string' reads that column as text"
-        raise LineUnreadable(_mismatch_text(part, error) + advice * is_guessed) from None
+        raise LineUnreadable(_mismatch_text(part, error) + advice * was_read_as_number) from None
 
 
 def _mismatch_text(part: str, error: SchemaMismatch) -> str:

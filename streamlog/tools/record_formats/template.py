@@ -50,75 +50,78 @@ class TemplateField:
 TemplatePiece = TemplateLiteral | TemplateField
 
 
-def parse_template(option: str, template: str, letters: Mapping[str, str]) -> list[TemplatePiece]:
+def parse_template(
+    option_name: str, template: str, meanings_by_letter: Mapping[str, str]
+) -> list[TemplatePiece]:
     """Return the pieces of a template in order, with adjacent literals joined.
 
     Args:
-        option: The option whose value the template is, for error messages.
+        option_name: The option whose value the template is, for error messages.
         template: It may contain the escapes of `unescape`, and %% for a percent sign.
-        letters: The meaning of each known letter.
+        meanings_by_letter: The meaning of each known letter.
 
     Raises CommandFailed for an unknown letter or escape. The message lists the known ones.
     """
     pieces: list[TemplatePiece] = []
-    text = ""
+    literal_text = ""
     position = 0
     while position < len(template):
         if template[position] != "%":
-            text += template[position]
+            literal_text += template[position]
             position += 1
             continue
         letter = template[position + 1 : position + 2]
         position += 2
         if letter == "%":
-            text += "%"
+            literal_text += "%"
             continue
-        if letter not in letters or not letter:
+        if letter not in meanings_by_letter or not letter:
             letters_help = ", ".join(
-                f"%{known_letter} {meaning}" for known_letter, meaning in letters.items()
+                f"%{known_letter} {meaning}" for known_letter, meaning in meanings_by_letter.items()
             )
             raise CommandFailed(
-                f"{option} {template!r}: %{letter} is unknown; known are {letters_help}, %% percent",
+                f"{option_name} {template!r}: %{letter} is unknown; known are {letters_help}, %% percent",
                 EXIT_USAGE,
             )
         argument = None
         if template.startswith("{", position):
-            argument = _text_in_braces(option, template, position)
+            argument = _text_in_braces(option_name, template, position)
             position += len(argument) + 2
-        if text:
-            pieces.append(TemplateLiteral(unescape(option, text)))
-            text = ""
+        if literal_text:
+            pieces.append(TemplateLiteral(unescape(option_name, literal_text)))
+            literal_text = ""
         pieces.append(TemplateField(letter, argument))
-    if text:
-        pieces.append(TemplateLiteral(unescape(option, text)))
+    if literal_text:
+        pieces.append(TemplateLiteral(unescape(option_name, literal_text)))
     return pieces
 
 
-def _text_in_braces(option: str, template: str, position: int) -> str:
-    """Return the text between the brace at `position` and the one that closes it."""
+def _text_in_braces(option_name: str, template: str, opening_brace_index: int) -> str:
+    """Return the text between the brace at `opening_brace_index` and the one that closes it."""
     depth = 0
-    for end in range(position, len(template)):
+    for end in range(opening_brace_index, len(template)):
         depth += {"{": 1, "}": -1}.get(template[end], 0)
         if depth == 0:
-            return template[position + 1 : end]
-    raise CommandFailed(f"{option} {template!r}: a brace is not closed", EXIT_USAGE)
+            return template[opening_brace_index + 1 : end]
+    raise CommandFailed(f"{option_name} {template!r}: a brace is not closed", EXIT_USAGE)
 
 
-def unescape(option: str, text: str) -> bytes:
-    """Return an argument as bytes, with its escapes replaced. Raises CommandFailed for an unknown
-    one.
+def unescape(option_name: str, text: str) -> bytes:
+    """Replace the backslash escapes in the value of a command-line option, and return it as bytes.
+
+    `option_name` is the option's name, for the error message. Raises CommandFailed for an unknown escape.
     """
 
     def replacement(match: re.Match[bytes]) -> bytes:
-        code: bytes = match[1]
-        if code in _SIMPLE_ESCAPES:
-            return _SIMPLE_ESCAPES[code]
-        if len(code) == 3 and code.startswith(b"x"):
-            return bytes.fromhex(code[1:].decode())
-        if len(code) == 5 and code.startswith(b"u"):
-            return chr(int(code[1:], 16)).encode()
+        escape_code: bytes = match[1]
+        if escape_code in _SIMPLE_ESCAPES:
+            return _SIMPLE_ESCAPES[escape_code]
+        if len(escape_code) == 3 and escape_code.startswith(b"x"):
+            return bytes.fromhex(escape_code[1:].decode())
+        if len(escape_code) == 5 and escape_code.startswith(b"u"):
+            return chr(int(escape_code[1:], 16)).encode()
         raise CommandFailed(
-            f"{option} {text!r}: {match[0].decode(errors='replace')} is unknown; known are"
+            f"{option_name} {text!r}: {match[0].decode(errors='replace')} is unknown; known are"
             f" {ESCAPES_HELP}",
             EXIT_USAGE,
         )

@@ -63,9 +63,10 @@ class ConsumeRun(ABC):
         return records
 
     async def copy_to(self, sink: RecordSink, count: int | None) -> int:
-        """Write records until the end or until `count` is reached, and return their number.
+        """Write the consumer's records to `sink`, and return how many were written.
 
-        Raises BrokenPipeError if the output is closed, or ClientError.
+        It stops at the end of the run, or after `count` records unless that is None. Raises
+        BrokenPipeError if the output is closed, or ClientError.
         """
         written_count = 0
         while (count is None or written_count < count) and not await self._is_at_end():
@@ -118,17 +119,17 @@ class RangeConsumeRun(ConsumeRun):
         If a position counts records back from the end, a second consumer from `new_consumer` finds it.
         Raises CommandFailed if a partition or offset does not exist, or ClientError.
         """
-        bounds = await fetch_partition_bounds(
+        bounds_by_partition = await fetch_partition_bounds(
             self._admin, await selected_partitions(self._admin, self._partition_selections)
         )
-        check_offset_in_range(position_range.start, bounds)
+        check_offset_in_range(position_range.start, bounds_by_partition)
 
         async def offsets(place: PositionSpec) -> dict[TopicPartition, int]:
             offsets_by_partition = await resolve_position_to_offsets(
-                self._admin, new_consumer, place, bounds
+                self._admin, new_consumer, place, bounds_by_partition
             )
             return {
-                TopicPartition(*partition): clamp_offset(offset, bounds[partition])
+                TopicPartition(*partition): clamp_offset(offset, bounds_by_partition[partition])
                 for partition, offset in offsets_by_partition.items()
             }
 

@@ -1,4 +1,7 @@
-"""Tracks which of the produced records failed, and stops the input if more would fail."""
+"""Tracks which records of `streamlog produce` failed to be stored.
+
+It stops the reading of input after an error that would make the later records fail too.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ class LineDeliveryTracker:
         """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
         self.first_invalid_line: tuple[int, ClientError] | None = None
-        """The first line that caused a node to refuse a whole batch, with that line's error."""
+        """The number and the error of the first input line whose record made a node refuse a whole batch."""
         self._batch_error: ClientError | None = None
         self._index_in_failed_batch = 0
         self.has_only_record_rejections = True
@@ -58,20 +61,20 @@ class LineDeliveryTracker:
 
         return Line
 
-    def _add_failure(self, line: int, error: ClientError) -> ClientError:
+    def _add_failure(self, line_number: int, error: ClientError) -> ClientError:
         """Count a record that could not be stored, and return the error to show for its input line."""
         if "record_index" in error.metadata:
-            error = self._error_for_line(line, error)
+            error = self._error_for_line(line_number, error)
         self.failed_count += 1
-        if not self.first_failed_line or line < self.first_failed_line:
-            self.first_failed_line = line
+        if not self.first_failed_line or line_number < self.first_failed_line:
+            self.first_failed_line = line_number
             self.first_error = error
         if self.has_only_record_rejections and not isinstance(error, RecordRejected):
             self.has_only_record_rejections = False
             self.stop_reading_input()
         return error
 
-    def _error_for_line(self, line: int, error: ClientError) -> ClientError:
+    def _error_for_line(self, line_number: int, error: ClientError) -> ClientError:
         """Reword a batch's error for one input line, saying whether that line's record was at fault.
 
         Users know line numbers, not indexes in batches. This relies on the producer, which reports a
@@ -81,10 +84,12 @@ class LineDeliveryTracker:
             self._index_in_failed_batch + 1 if error is self._batch_error else 0
         )
         self._batch_error = error
-        index = error.metadata["record_index"]
-        is_culprit = index == str(self._index_in_failed_batch)
-        record_phrase = "this record" if is_culprit else "another record of its batch"
-        message = error.message.replace(f"the record at index {index} of the batch", record_phrase)
+        invalid_record_index = error.metadata["record_index"]
+        is_invalid_record = invalid_record_index == str(self._index_in_failed_batch)
+        record_phrase = "this record" if is_invalid_record else "another record of its batch"
+        message = error.message.replace(
+            f"the record at index {invalid_record_index} of the batch", record_phrase
+        )
         if error.reason == Reason.INVALID_BATCH.name and (topic := error.metadata.get("topic")):
             message = (
                 f"{record_phrase} has no key, and topic {topic!r} is compacted: {_GIVE_KEYS_HINT}"
@@ -95,13 +100,15 @@ class LineDeliveryTracker:
         line_error = RecordRejected(
             message, reason=error.reason, code=error.code, metadata=error.metadata
         )
-        if is_culprit and (self.first_invalid_line is None or line < self.first_invalid_line[0]):
-            self.first_invalid_line = line, line_error
+        if is_invalid_record and (
+            self.first_invalid_line is None or line_number < self.first_invalid_line[0]
+        ):
+            self.first_invalid_line = line_number, line_error
         return line_error
 
     def stop_reading_input(self) -> None:
         """Stop reading input, because further records would be lost or are not wanted."""
-        stop = self.stop_input
+        stop_input_callback = self.stop_input
         self.stop_input = None
-        if stop is not None:
-            stop()
+        if stop_input_callback is not None:
+            stop_input_callback()

@@ -70,26 +70,26 @@ class GroupConsumeRun(ConsumeRun):
         """
         if self._transaction_watch is None:
             return False
-        member = self._consumer.membership
+        membership = self._consumer.membership
         now_s = asyncio.get_running_loop().time()
-        if member.phase != "stable" or not member.assigned:
+        if membership.phase != "stable" or not membership.assigned:
             if self._idle_since_s is None:
                 self._idle_since_s = now_s
             should_stop = (
-                member.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
+                membership.phase == "stable" and now_s - self._idle_since_s >= NOTHING_ASSIGNED_S
             )
             if should_stop:
                 self._notify_user(NOTHING_ASSIGNED_NOTE)
             return should_stop
         self._idle_since_s = None
         new_partitions = [
-            partition for partition in member.assigned if partition not in self._end_offsets
+            partition for partition in membership.assigned if partition not in self._end_offsets
         ]
         if new_partitions:
             self._end_offsets |= await self._consumer.end_offsets(new_partitions)
         lagging_partitions = [
             partition
-            for partition in member.assigned
+            for partition in membership.assigned
             if await self._position(partition) < self._end_offsets[partition]
         ]
         await self._transaction_watch.warn_if_blocked(lagging_partitions)

@@ -28,8 +28,12 @@ from streamlog.tools.reporting import NoteCallback, ProgressMeter
 
 WAITING_NOTE_AFTER_S: Final = 1.0
 """How long the command waits after Ctrl-C before it prints why it has not exited yet."""
-BLANK_LINES_KEPT: Final = 1_000_000
-"""How many numbers of blank lines are remembered, to count the records after a failure."""
+BLANK_LINE_NUMBERS_MAX: Final = 1_000_000
+"""The most line numbers of blank input lines that `produce` remembers.
+
+Blank lines give no records, so they are subtracted when it counts how many records a resumed run
+would store twice.
+"""
 
 
 class ProduceInterrupted(CommandFailed):
@@ -40,7 +44,7 @@ class ProduceReporter(Protocol):
     """The output of `produce`, which shows the user whether and where records were stored."""
 
     needs_record_results: bool
-    """Whether `add` should be called. It costs time for every record."""
+    """Whether the reporter wants `add` to be called with each record's result, which slows sending."""
 
     def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
         """Report where the record of one line was stored, or why it failed."""
@@ -52,7 +56,7 @@ class ProduceReporter(Protocol):
         """Tell the user that the command was interrupted, but still waits for acknowledgements."""
 
     def finish(self, size_bytes: int, seconds: float) -> None:
-        """End the report after the last acknowledgement."""
+        """Report the outcome after the last acknowledgement, given the bytes sent and the elapsed time."""
 
 
 class ProduceRun:
@@ -87,7 +91,7 @@ class ProduceRun:
         self._progress = progress
         self._separator = separator
         self._start_option_unit, self._from_line = start
-        self._blank_line_numbers: deque[int] = deque(maxlen=BLANK_LINES_KEPT)
+        self._blank_line_numbers: deque[int] = deque(maxlen=BLANK_LINE_NUMBERS_MAX)
         self._pacer = pacer
         self._reporter = report
         self._notify_user = note
@@ -180,7 +184,7 @@ class ProduceRun:
 
         Raises ProduceInterrupted if a second signal ends the wait, or ClientError.
         """
-        waits = [
+        flush_and_interrupt_tasks = [
             asyncio.ensure_future(self._producer.flush()),
             asyncio.ensure_future(self._stop_waiting.wait()),
         ]
@@ -190,22 +194,24 @@ class ProduceRun:
             is_done = bool(
                 (
                     await asyncio.wait(
-                        waits, timeout=WAITING_NOTE_AFTER_S, return_when=asyncio.FIRST_COMPLETED
+                        flush_and_interrupt_tasks,
+                        timeout=WAITING_NOTE_AFTER_S,
+                        return_when=asyncio.FIRST_COMPLETED,
                     )
                 )[0]
             )
             if self._interrupted and not is_done and not was_notified:
                 self._reporter.waiting()
                 was_notified = True
-        if not waits[0].done():
-            waits[0].cancel()
+        if not flush_and_interrupt_tasks[0].done():
+            flush_and_interrupt_tasks[0].cancel()
             sent_count_text = format_count(self._progress.records, "record")
             raise ProduceInterrupted(
                 f"gave up after sending {sent_count_text}; the last ones may not be stored",
                 self._exit_code,
             )
-        waits[1].cancel()
-        waits[0].result()
+        flush_and_interrupt_tasks[1].cancel()
+        flush_and_interrupt_tasks[0].result()
 
     def describe_outcome(self) -> str:
         """Describe how many records were stored or failed, and at which line the user can resume.
@@ -219,21 +225,27 @@ class ProduceRun:
         )
         if tracker.failed_count:
             text = f"{self._describe_failures()}; {text}"
-        next_line = (
+        resume_line_number = (
             self._last_line_number + 1
             if tracker.has_only_record_rejections
             else tracker.first_failed_line
         )
-        if next_line <= self._from_line or (
+        if resume_line_number <= self._from_line or (
             self._is_input_finished and tracker.has_only_record_rejections
         ):
             return text
-        text += f"; resume with --from-{self._input_splitter.unit} {next_line}"
-        blank_count = sum(number >= next_line for number in self._blank_line_numbers)
+        text += f"; resume with --from-{self._input_splitter.unit} {resume_line_number}"
+        blank_count = sum(
+            line_number >= resume_line_number for line_number in self._blank_line_numbers
+        )
         duplicate_count = (
             0
             if tracker.has_only_record_rejections
-            else self._last_line_number + 1 - next_line - blank_count - tracker.failed_count
+            else self._last_line_number
+            + 1
+            - resume_line_number
+            - blank_count
+            - tracker.failed_count
         )
         return text + (
             f", which stores {duplicate_count} of them again" if duplicate_count > 0 else ""
@@ -267,12 +279,12 @@ class ProduceRun:
         """
         sent_count = 0
         while sent_count < len(lines):
-            end_index = len(lines)
+            send_until_index = len(lines)
             if self._pacer is not None:
                 await self._pacer.wait_for_turn()
-                end_index = sent_count + 1
-            sent_count += self._send_until_buffer_full(islice(lines, sent_count, end_index))
-            if sent_count < end_index:
+                send_until_index = sent_count + 1
+            sent_count += self._send_until_buffer_full(islice(lines, sent_count, send_until_index))
+            if sent_count < send_until_index:
                 await self._producer.room()
 
     def _send_until_buffer_full(self, lines: Iterator[bytes]) -> int:

@@ -25,10 +25,10 @@ async def selected_partitions(
         existing_partitions = {
             partition.partition: None for partition in topic_description.partitions
         }
-        for number in selection.numbers or ():
-            if number not in existing_partitions:
+        for partition_number in selection.numbers or ():
+            if partition_number not in existing_partitions:
                 raise CommandFailed(
-                    f"{selection.topic} has partitions 0 to {len(existing_partitions) - 1}, not {number}",
+                    f"{selection.topic} has partitions 0 to {len(existing_partitions) - 1}, not {partition_number}",
                     EXIT_USAGE,
                 )
         partitions += [

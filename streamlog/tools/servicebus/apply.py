@@ -1,4 +1,4 @@
-"""Compares the entities of a file with a cluster, and makes the changes that are needed.
+"""Makes a cluster match the Service Bus queues, topics, subscriptions and rules of a Config.json.
 
 Invariant: every new rule exists before an old one is removed. A message that matches both the old
 and the new rules of a subscription therefore always reaches it, and only once.
@@ -71,29 +71,31 @@ async def plan_changes(admin: Admin, config: ServiceBusConfig) -> list[ServiceBu
 
     Raises CommandFailed if any of them is impossible.
     """
-    queues = {queue.name: queue for queue in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)}
-    exchanges = {
+    existing_queues = {
+        queue.name: queue for queue in await admin.list_messaging_queues(vhost=DEFAULT_VHOST)
+    }
+    existing_exchanges = {
         exchange.name: exchange for exchange in await admin.list_exchanges(vhost=DEFAULT_VHOST)
     }
     changes = await _rule_changes(admin, config)
     problems = list[str]()
     for name, arguments in config.queues.items():
         kind = "subscription" if name in config.rules else "queue"
-        if name not in queues:
+        if name not in existing_queues:
             kind = _DEAD_LETTER_KIND if is_dead_letter_queue(name) else kind
             changes.append(ServiceBusChange("create", kind, name, arguments))
         elif not is_dead_letter_queue(name):  # Dead letters outlive a queue that is recreated.
             problems += [
                 f"{kind} {name!r}: {difference}"
-                for difference in _queue_differences(queues[name], arguments)
+                for difference in _queue_differences(existing_queues[name], arguments)
             ]
     problems += [_UNCHANGEABLE_ADVICE] * bool(problems)
-    for name in sorted(config.queues.keys() & exchanges.keys() - queues.keys()):
+    for name in sorted(config.queues.keys() & existing_exchanges.keys() - existing_queues.keys()):
         problems.append(f"queue {name!r}: the cluster has a topic or an exchange of that name")
     for name in config.topics:
-        if name in queues:
+        if name in existing_queues:
             problems.append(f"topic {name!r}: the cluster has a queue of that name")
-        elif (exchange := exchanges.get(name)) is None:
+        elif (exchange := existing_exchanges.get(name)) is None:
             changes.append(ServiceBusChange("create", "topic", name, {}))
         elif exchange.type != "fanout" or exchange.internal or exchange.auto_delete:
             problems.append(f"topic {name!r}: the exchange of that name is not a plain fanout")
@@ -155,16 +157,16 @@ async def _missing_permissions(admin: Admin, changes: list[ServiceBusChange]) ->
         return []
     principals = policy.principals_of(identity.principal.removeprefix(USER_PREFIX), identity.roles)
     missing_acls = []
-    for action, name in dict.fromkeys(
+    for action, entity_name in dict.fromkeys(
         action for change in changes for action in _required_actions(change)
     ):
         permission = MESSAGING_PERMISSIONS[action]
         is_queue = action.endswith("queue")
-        resource = (stored_name if is_queue else exchange_resource)(DEFAULT_VHOST, name)
+        resource = (stored_name if is_queue else exchange_resource)(DEFAULT_VHOST, entity_name)
         if not policy.decide(
             principals, permission.operation, permission.resource_type, resource
         ).allowed:
-            resource_option = f"--servicebus-{'queue' if is_queue else 'topic'} {name!r}"
+            resource_option = f"--servicebus-{'queue' if is_queue else 'topic'} {entity_name!r}"
             missing_acls.append(
                 f"you need an ACL with --operation {permission.operation.name.lower()} {resource_option}"
             )
@@ -201,9 +203,9 @@ def _queue_differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> I
         yield f"{_PROPERTY_BY_ARGUMENT.get(name, name)} is {existing_text} in the cluster, but {configured_text} in the file"
 
 
-def _property_text(name: str, value: Any) -> str:
+def _property_text(argument_name: str, value: Any) -> str:
     if value in (None, -1):
         return "not set"
-    if name in ("x-lock-duration", "x-message-ttl"):
+    if argument_name in ("x-lock-duration", "x-message-ttl"):
         return f"PT{value / 1_000:.15g}S"
-    return json.dumps(value + 1 if name == "x-delivery-limit" else value)
+    return json.dumps(value + 1 if argument_name == "x-delivery-limit" else value)

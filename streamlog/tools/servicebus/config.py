@@ -1,4 +1,4 @@
-"""Translates the emulator's Config.json into queues, exchanges and bindings of the messaging core."""
+"""Translates the Config.json of Azure's Service Bus emulator into queues, exchanges and bindings."""
 
 from __future__ import annotations
 
@@ -58,11 +58,14 @@ class ServiceBusConfig:
 
     topics: list[str] = field(default_factory=list)
     queues: dict[str, Table] = field(default_factory=dict)
-    """The arguments of each queue and subscription. Each follows its own dead-letter queue."""
+    """The arguments, such as `x-message-ttl`, of each queue and subscription, by queue name.
+
+    Dead-letter queues are included, and each is listed before the queue that it belongs to.
+    """
     rules: dict[str, dict[str, Table]] = field(default_factory=dict)
-    """The arguments of each subscription's bindings, by the names of the rules."""
+    """The binding arguments that implement each rule, by subscription queue name and then by rule name."""
     unsupported: list[str] = field(default_factory=list)
-    """A sentence for each setting that was left out."""
+    """A message for each setting of the file that streamlog does not support, and therefore leaves out."""
 
 
 def parse_config(document: object, *, ignore_unsupported: bool = False) -> ServiceBusConfig:
@@ -93,45 +96,47 @@ class _ConfigReader:
         self.problems = list[str]()
 
     def read(self, document: object) -> None:
-        file = ConfigSection("the file", document, ["UserConfig"], self.problems)
-        namespaces = file.section("UserConfig", ["Namespaces", "Logging"]).get(
+        root_section = ConfigSection("the file", document, ["UserConfig"], self.problems)
+        namespaces = root_section.section("UserConfig", ["Namespaces", "Logging"]).get(
             "Namespaces", list, []
         )
         if len(namespaces) != 1:
-            file.add_problem(
+            root_section.add_problem(
                 f"UserConfig.Namespaces must list one namespace, but lists {len(namespaces)}"
             )
             return
         namespace = ConfigSection(
             "the namespace", namespaces[0], ["Name", "Queues", "Topics"], self.problems
         )
-        for name, queue in self._named_items(namespace, "queue"):
+        for name, queue in self._named_entity_sections(namespace, "queue"):
             self._read_queue(name.lower(), queue, TTL_MS_MAX)
-        for name, topic in self._named_items(namespace, "topic", "Subscriptions"):
+        for name, topic in self._named_entity_sections(namespace, "topic", "Subscriptions"):
             if name.lower() in self.config.queues:
                 topic.add_problem("a queue has the same name")
             self.config.topics.append(name.lower())
             ttl_ms = self._read_properties(topic, _TOPIC_PROPERTIES).duration_ms(
                 _TTL_PROPERTY, TTL_MS_MAX
             )
-            for subscription_name, subscription in self._named_items(
+            for subscription_name, subscription in self._named_entity_sections(
                 topic, "subscription", "Rules"
             ):
                 self._read_queue(
-                    path := entities.subscription_queue_name(name, subscription_name),
+                    subscription_queue_name := entities.subscription_queue_name(
+                        name, subscription_name
+                    ),
                     subscription,
                     ttl_ms,
                 )
                 rules = {
                     rule_name: self._read_rule(rule)
-                    for rule_name, rule in self._named_items(subscription, "rule")
+                    for rule_name, rule in self._named_entity_sections(subscription, "rule")
                 }
                 if len(rules) > entities.RULES_MAX:
                     subscription.add_problem(f"it has more than {entities.RULES_MAX:,} rules")
-                self.config.rules[path] = rules or {entities.DEFAULT_RULE: {}}
+                self.config.rules[subscription_queue_name] = rules or {entities.DEFAULT_RULE: {}}
 
-    def _named_items(
-        self, parent: ConfigSection, kind: str, *keys: str
+    def _named_entity_sections(
+        self, parent: ConfigSection, kind: str, *extra_allowed_keys: str
     ) -> Iterator[tuple[str, ConfigSection]]:
         """Yield the name and the JSON object of each entry in a list such as "Queues".
 
@@ -139,10 +144,12 @@ class _ConfigReader:
         """
         parent_suffix = "" if kind in ("queue", "topic") else f" of {parent.label}"
         seen_names = set()
-        for number, raw_item in enumerate(parent.get(f"{kind.title()}s", list, []), 1):
+        for item_number, raw_item in enumerate(parent.get(f"{kind.title()}s", list, []), 1):
             name = ConfigSection("", raw_item, ["Name"], []).get("Name", str, "")
-            label = f"{kind} {name or number!r:.80}{parent_suffix}"
-            section = ConfigSection(label, raw_item, ["Name", "Properties", *keys], self.problems)
+            label = f"{kind} {name or item_number!r:.80}{parent_suffix}"
+            section = ConfigSection(
+                label, raw_item, ["Name", "Properties", *extra_allowed_keys], self.problems
+            )
             if problem := _name_problem(kind, name):
                 section.add_problem(problem)
             elif name.lower() in seen_names:
@@ -150,10 +157,12 @@ class _ConfigReader:
             seen_names.add(name.lower())
             yield name, section
 
-    def _read_properties(self, entity: ConfigSection, keys: tuple[str, ...]) -> ConfigSection:
-        properties = entity.section("Properties", keys)
-        for key, kind in _UNSUPPORTED_PROPERTIES.items():
-            if properties.get(key, kind):
+    def _read_properties(
+        self, entity: ConfigSection, allowed_keys: tuple[str, ...]
+    ) -> ConfigSection:
+        properties = entity.section("Properties", allowed_keys)
+        for key, value_type in _UNSUPPORTED_PROPERTIES.items():
+            if properties.get(key, value_type):
                 self.config.unsupported.append(f"{entity.label}: {key} is not supported")
         return properties
 
@@ -167,12 +176,12 @@ class _ConfigReader:
             properties.add_problem(
                 f"LockDuration is {properties.get('LockDuration', str)}, and the limit is PT5M"
             )
-        count = properties.get("MaxDeliveryCount", int, entities.MAX_DELIVERY_COUNT)
-        if not 0 < count < 1 << 31:
+        max_delivery_count = properties.get("MaxDeliveryCount", int, entities.MAX_DELIVERY_COUNT)
+        if not 0 < max_delivery_count < 1 << 31:
             properties.add_problem(
-                f"MaxDeliveryCount is {count}, but must be from 1 to {(1 << 31) - 1:,}"
+                f"MaxDeliveryCount is {max_delivery_count}, but must be from 1 to {(1 << 31) - 1:,}"
             )
-        arguments = entities.default_entity_arguments(name, count) | {
+        arguments = entities.default_entity_arguments(name, max_delivery_count) | {
             "x-lock-duration": lock_ms,
             "x-requires-session": properties.get("RequiresSession", bool, False),
             "x-dead-letter-expired": properties.get(
@@ -198,16 +207,18 @@ class _ConfigReader:
             "correlation": _read_correlation_filter(properties),
         }
         filter_kinds = [name for name, rule_filter in filters.items() if rule_filter]
-        kind = (
+        filter_kind = (
             properties.get("FilterType", str, "".join(filter_kinds)).lower().removesuffix("filter")
         )
-        if filter_kinds != [kind]:
+        if filter_kinds != [filter_kind]:
             rule.add_problem(
                 'it needs either the FilterType "Sql" and a SqlFilter with a SqlExpression, or the'
                 ' FilterType "Correlation" and a CorrelationFilter with at least one property'
             )
             return {}
-        arguments: Table = {SQL_FILTER if kind == "sql" else CORRELATION_FILTER: filters[kind]}
+        arguments: Table = {
+            SQL_FILTER if filter_kind == "sql" else CORRELATION_FILTER: filters[filter_kind]
+        }
         try:
             compile_binding_filter(serialize_arguments(arguments))
         except StreamlogError as error:
@@ -226,18 +237,19 @@ def _read_correlation_filter(rule: ConfigSection) -> Table:
 
 
 def _name_problem(kind: str, name: str) -> str:
-    is_path = kind in ("queue", "topic")
-    limit = _PATH_CHARACTERS_MAX if is_path else entities.NAME_CHARACTERS_MAX
-    if not 0 < len(name) <= limit:
-        return f"it needs a Name, as text of 1 to {limit} characters"
+    allows_slashes = kind in ("queue", "topic")
+    name_characters_max = _PATH_CHARACTERS_MAX if allows_slashes else entities.NAME_CHARACTERS_MAX
+    if not 0 < len(name) <= name_characters_max:
+        return f"it needs a Name, as text of 1 to {name_characters_max} characters"
     if kind == "rule":
         return "" if name.isprintable() else "its name has an invisible character"
-    parts = name.split("/") if is_path else [name]
+    parts = name.split("/") if allows_slashes else [name]
     if not all(re.fullmatch(r"[A-Za-z0-9._~-]+", part) for part in parts):
         return (
-            "its name may have only ASCII letters, digits, . _ ~ -" + " and inner slashes" * is_path
+            "its name may have only ASCII letters, digits, . _ ~ -"
+            + " and inner slashes" * allows_slashes
         )
-    if is_path and (
+    if allows_slashes and (
         name.lower().startswith(RESERVED_PREFIXES) or entities.SUBSCRIPTIONS_INFIX in name.lower()
     ):
         prefixes = ", ".join(RESERVED_PREFIXES)

@@ -38,11 +38,11 @@ _TYPE_NAMES: Final = {
 def load_document(file: Path) -> Any:
     """Read and parse a JSON file, or standard input for `-`. Raises CommandFailed."""
     try:
-        if is_input := str(file) == "-":
+        if is_stdin := str(file) == "-":
             return parse_lenient_json(read_stream(sys.stdin.buffer, bytes_max=FILE_BYTES_MAX))
         return parse_lenient_json(read_bytes(file, bytes_max=FILE_BYTES_MAX, pipe=True)[0])
     except UnusableFile as error:
-        raise CommandFailed(f"{'the input' if is_input else file} {error}", EXIT_USAGE) from error
+        raise CommandFailed(f"{'the input' if is_stdin else file} {error}", EXIT_USAGE) from error
 
 
 def parse_lenient_json(content: bytes) -> Any:
@@ -117,9 +117,9 @@ class ConfigSection:
         self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {_TYPE_NAMES[kind]}")
         return default
 
-    def section(self, key: str, keys: Iterable[str]) -> ConfigSection:
-        """Return the nested JSON object under `key`, in which only `keys` are allowed."""
-        return ConfigSection(self.label, self.get(key, dict, {}), keys, self._problems)
+    def section(self, key: str, allowed_keys: Iterable[str]) -> ConfigSection:
+        """Return the nested JSON object under `key`, in which only `allowed_keys` are allowed."""
+        return ConfigSection(self.label, self.get(key, dict, {}), allowed_keys, self._problems)
 
     def duration_ms(self, key: str, default: int) -> int:
         """Parse the field `key` as a positive duration, such as "PT30S", and return milliseconds.
@@ -131,7 +131,9 @@ class ConfigSection:
         for pattern in _DURATION_PATTERNS:
             if match := pattern.fullmatch(str(value).strip()):
                 parts = zip(match.groups("0"), _UNITS_MS, strict=True)
-                if total_ms := round(sum(float(count) * unit for count, unit in parts)):
+                if total_ms := round(
+                    sum(float(unit_count_text) * unit_ms for unit_count_text, unit_ms in parts)
+                ):
                     return total_ms
         expected_format = 'a positive duration such as "PT30S", "PT5M" or "P14D"'
         self.add_problem(f"{key} is {json.dumps(value):.60}, but must be {expected_format}")

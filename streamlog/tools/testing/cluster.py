@@ -58,10 +58,13 @@ NODE_DEFAULTS = {
 }
 NODE_ID = 1
 BASE_PORT_COUNT = 3
-"""The number of ports before the messaging ports: for gRPC, health checks and Kafka's clients."""
+"""The number of TCP ports that a test node uses for gRPC, health checks and Kafka's clients.
+
+They come first in its block of ports, before those of the messaging protocols.
+"""
 PORTS_PER_NODE = BASE_PORT_COUNT + len(MESSAGING_PORTS) + 1
 """The size of a node's block of ports. The last port is bound to reserve the block."""
-RESERVATIONS_MAX = 100
+PORT_RESERVATIONS_MAX = 100
 """How many earlier nodes keep their ports reserved, because clients may still be calling them."""
 POLICY = CallPolicy(request_timeout_ms=5_000, total_timeout_ms=5_000)
 DISCONNECT_WAIT_S = 0.5
@@ -110,14 +113,16 @@ class StreamlogCluster:
         Raises:
             CommandFailed: The configuration is invalid, or conflicts with an existing entity.
         """
-        entities = parse_config(config if isinstance(config, dict) else load_document(Path(config)))
+        servicebus_config = parse_config(
+            config if isinstance(config, dict) else load_document(Path(config))
+        )
 
         async def work() -> None:
             async with AsyncAdmin(self.bootstrap, policy=POLICY, security=Security()) as admin:
-                await apply(admin, entities)
+                await apply(admin, servicebus_config)
 
-        with ThreadPoolExecutor(1) as thread:
-            thread.submit(asyncio.run, work()).result()
+        with ThreadPoolExecutor(1) as executor:
+            executor.submit(asyncio.run, work()).result()
 
     def reset(self) -> None:
         """Delete all queues, consumer groups and topics, and with them the scheduled messages.
@@ -144,7 +149,7 @@ class StreamlogCluster:
         deadline = time.monotonic() + START_TIMEOUT_S
         while not self._is_ready():
             if self._node.exit_code(NODE_ID) is not None:
-                raise CommandFailed(self._node.how_it_ended(NODE_ID))
+                raise CommandFailed(self._node.describe_node_exit(NODE_ID))
             if time.monotonic() > deadline:
                 raise CommandFailed(
                     f"the node is not ready after {START_TIMEOUT_S:.0f} s. See {self.log_file}."
@@ -198,7 +203,7 @@ class ClusterPool:
         directory = self._directory / f"cluster-{self._started_count}"
         directory.mkdir()
         first_port = self._reserve_ports()
-        ports = {
+        ports_by_protocol = {
             name: port for port, name in enumerate(MESSAGING_PORTS, first_port + BASE_PORT_COUNT)
         }
         node = LocalCluster(
@@ -207,7 +212,7 @@ class ClusterPool:
             [first_port],
             kafka=True,
             protocols=[api.name for api in APIS],
-            first_ports=ports,
+            first_ports=ports_by_protocol,
             defaults=NODE_DEFAULTS,
         )
         cluster = StreamlogCluster(node)
@@ -268,7 +273,7 @@ class ClusterPool:
                 reservation.close()
                 continue
             self._port_reservations.append(reservation)
-            if len(self._port_reservations) > RESERVATIONS_MAX:
+            if len(self._port_reservations) > PORT_RESERVATIONS_MAX:
                 self._port_reservations.popleft().close()
             return first_port
 
@@ -306,17 +311,19 @@ def _has_clients(node: LocalCluster) -> bool:
         node.kafka_bootstrap,
         *(addresses_by_node[NODE_ID] for addresses_by_node in node.listeners.values()),
     )
-    ports = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
+    hex_port_suffixes = tuple(f":{int(address.rpartition(':')[2]):04X}" for address in addresses)
     lines = Path("/proc/net/tcp").read_text().splitlines()
     with suppress(FileNotFoundError):  # The machine may have no IPv6.
         lines += Path("/proc/net/tcp6").read_text().splitlines()
-    sockets = set()
+    client_socket_links = set()
     for line in lines:
-        _, _, remote, state, _, _, _, _, _, inode, *_ = line.split()
-        if remote.endswith(ports) and state == "01":  # The connection is established.
-            sockets.add(f"socket:[{inode}]")
-    for pid in node.pids() if sockets else ():
+        _, _, remote_address, state, _, _, _, _, _, inode, *_ = line.split()
+        if (
+            remote_address.endswith(hex_port_suffixes) and state == "01"
+        ):  # The connection is established.
+            client_socket_links.add(f"socket:[{inode}]")
+    for pid in node.pids() if client_socket_links else ():
         for descriptor in Path(f"/proc/{pid}/fd").iterdir():
             with suppress(FileNotFoundError):
-                sockets.discard(str(descriptor.readlink()))
-    return bool(sockets)
+                client_socket_links.discard(str(descriptor.readlink()))
+    return bool(client_socket_links)

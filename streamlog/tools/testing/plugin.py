@@ -29,9 +29,9 @@ def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
 def _streamlog_supply(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterPool]:
     from streamlog.tools.testing.cluster import ClusterPool
 
-    supply = ClusterPool(tmp_path_factory.mktemp("streamlog"))
-    yield supply
-    supply.close()
+    cluster_pool = ClusterPool(tmp_path_factory.mktemp("streamlog"))
+    yield cluster_pool
+    cluster_pool.close()
 
 
 @pytest.fixture
@@ -58,7 +58,7 @@ def streamlog_session_cluster(
 
 
 def _provide_cluster(
-    supply: ClusterPool, request: pytest.FixtureRequest, *, is_isolated: bool
+    cluster_pool: ClusterPool, request: pytest.FixtureRequest, *, is_isolated: bool
 ) -> Iterator[StreamlogCluster]:
     """Yield a test cluster, and set the environment variables so that clients connect to it.
 
@@ -71,15 +71,15 @@ def _provide_cluster(
         for name in CLIENT_VARIABLES:
             patch.delenv(name, raising=False)
         try:
-            cluster = supply.empty_cluster() if is_isolated else supply.new_cluster()
+            cluster = cluster_pool.empty_cluster() if is_isolated else cluster_pool.new_cluster()
         except CommandFailed as error:
             message = f"The streamlog cluster did not start: {error.message}"
             raise pytest.fail.Exception(message, pytrace=False) from None
         patch.setenv(BOOTSTRAP_VARIABLE, cluster.bootstrap)
-        log_start = cluster.log_file.stat().st_size
+        log_size_before_test = cluster.log_file.stat().st_size
         yield cluster
     if is_isolated:
         with cluster.log_file.open("rb") as log:
-            log.seek(log_start)
-            text = log.read().decode(errors="replace")
-        request.node.add_report_section("teardown", "streamlog node log", text)
+            log.seek(log_size_before_test)
+            node_log_text = log.read().decode(errors="replace")
+        request.node.add_report_section("teardown", "streamlog node log", node_log_text)

@@ -7,7 +7,11 @@ import random
 import pytest
 
 from consumer_groups.commands import ExpireMember, ExpiryCause, Join
-from consumer_groups.deadlines import EXPIRY_RETRY_MS, HEAP_SLACK, MemberDeadlines
+from consumer_groups.deadlines import (
+    DEADLINE_HEAP_EXTRA_ENTRIES_MAX,
+    EXPIRY_RETRY_MS,
+    MemberDeadlines,
+)
 from consumer_groups.types import Epoch, GroupName, MemberInfo, Subscription
 from tests.properties.consumer_groups.group_world import World
 from tests.unit.consumer_groups.group_bench import (
@@ -178,7 +182,7 @@ def test_deadlines_that_came_to_nothing_do_not_pile_up() -> None:
         deadlines.update_group(NAME, bench.group, now_ms + 1)
         deadlines.record_contact(NAME, A, now_ms + 2)
         assert deadlines.take_due_expiries(now_ms + 1_499, WALL_MS) == []
-        assert len(deadlines._deadline_heap) <= 2 + HEAP_SLACK
+        assert len(deadlines._deadline_heap) <= 2 + DEADLINE_HEAP_EXTRA_ENTRIES_MAX
     assert causes(deadlines.take_due_expiries(298_502 + 1_800_000, WALL_MS)) == [
         (A, ExpiryCause.SESSION)
     ]
@@ -230,4 +234,6 @@ def test_the_same_members_are_named_as_by_looking_at_all(seed: int) -> None:
         now_ms += EXPIRY_RETRY_MS
         again = deadlines.take_due_expiries(now_ms, WALL_MS)
         assert overdue <= {(c.group, c.member_id) for c in (*named, *again)}
-        assert len(deadlines._deadline_heap) <= 2 * len(present) + HEAP_SLACK + 1
+        assert (
+            len(deadlines._deadline_heap) <= 2 * len(present) + DEADLINE_HEAP_EXTRA_ENTRIES_MAX + 1
+        )

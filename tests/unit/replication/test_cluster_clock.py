@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from replication.cluster_clock import (
+    DELETION_PAUSE_AFTER_TIME_JUMP_MS,
     DISTRUST_PERIOD_MS,
-    READING_KEPT_MS,
+    PRECISE_CLOCK_READING_KEPT_MS,
     READING_MAX_AGE_MS,
-    STEP_PAUSE_MS,
     ClockState,
     ClusterClock,
 )
@@ -159,14 +159,14 @@ def test_the_time_goes_on_while_nobody_confirms_it() -> None:
     """Of three nodes one is down when another's clock jumps: both know still what time it was."""
     node = Node({2: 0, 3: 0})
     node.others = {2: 30 * DAY, 3: None}
-    node.beat(READING_MAX_AGE_MS + READING_KEPT_MS)
+    node.beat(READING_MAX_AGE_MS + PRECISE_CLOCK_READING_KEPT_MS)
     assert node.clock.state is ClockState.UNCONFIRMED
     assert node.off() == 0
     assert not node.deletes()
     other = Node({1: 0, 3: 0})
     other.machine.ahead = 30 * DAY
     other.others = {1: 0, 3: None}
-    other.beat(READING_MAX_AGE_MS + READING_KEPT_MS)
+    other.beat(READING_MAX_AGE_MS + PRECISE_CLOCK_READING_KEPT_MS)
     assert other.clock.state is ClockState.WRONG
     assert abs(other.off()) <= ROUND_TRIP
 
@@ -189,7 +189,7 @@ def test_a_step_that_all_make_deletes_nothing_at_first(
     node.beat(DISTRUST_PERIOD_MS + 2 * BEAT)
     assert node.off() == 0
     assert not node.deletes()
-    node.machine.elapsed += STEP_PAUSE_MS
+    node.machine.elapsed += DELETION_PAUSE_AFTER_TIME_JUMP_MS
     node.beat()
     assert node.deletes()
 

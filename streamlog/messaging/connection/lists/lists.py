@@ -60,7 +60,7 @@ class RedisLists:
         return self._pushes.add(name, end, elements)
 
     def may_join_transaction(self, name: str) -> bool:
-        """Return whether a list can be part of a transaction, which a transient queue cannot."""
+        """Return whether a list can be part of a transaction, which is false if its queue is transient."""
         return (queue := self.queues.get(name)) is None or not queue.node
 
     async def push_in_transaction(
@@ -74,11 +74,13 @@ class RedisLists:
         records = list(map(Envelope("", name).serialize_record, elements))
         bundle.charge(sum(map(len, records)), len(records))
         self._session.core.destinations.counters["published"] += len(records)
-        part = bundle.queue_part(queue)
-        part.create = partial(self.queues.get_or_create, name, end)
-        part.records += records
-        count = len(part.records)
-        return lambda: max(part.queue_length - len(part.records), 0) + count
+        queue_part = bundle.queue_part(queue)
+        queue_part.create = partial(self.queues.get_or_create, name, end)
+        queue_part.records += records
+        record_count_through_push = len(queue_part.records)
+        return lambda: (
+            max(queue_part.queue_length - len(queue_part.records), 0) + record_count_through_push
+        )
 
     async def _prepare_push(
         self, name: str, end: ListEnd, elements: Sequence[bytes], *, is_in_use: bool

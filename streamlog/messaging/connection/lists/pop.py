@@ -44,7 +44,7 @@ class _PopListener:
         if not self.changed.done():
             self.changed.set_result(None)
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, message_numbers: range, refusal: StreamlogError | None) -> None:
         """Do nothing, because the channel does not publish."""
 
     def deliver(
@@ -70,7 +70,10 @@ class _PopListener:
 
 
 class ListPop:
-    """One pop from a Redis list. If it succeeds, `elements` has what it took from the list `name`."""
+    """One pop command on Redis lists, such as LPOP or BLPOP.
+
+    If it succeeds, `elements` has what it took, and `name` is the list that they came from.
+    """
 
     def __init__(
         self,
@@ -143,20 +146,20 @@ class ListPop:
             if error.reason is not Reason.UNKNOWN_QUEUE:
                 raise
 
-    async def wait(self, names: Sequence[str]) -> None:
+    async def wait(self, list_names: Sequence[str]) -> None:
         """Block until one of these lists has an element, and take it. Call `take` first."""
-        inbox = self._listener
-        while not (inbox.first_delivery or inbox.error):
-            inbox.changed = asyncio.get_running_loop().create_future()
+        listener = self._listener
+        while not (listener.first_delivery or listener.error):
+            listener.changed = asyncio.get_running_loop().create_future()
             await self._wait_for_change(
-                await retrying(lambda: self._subscribe_to_lists(names), None)
+                await retrying(lambda: self._subscribe_to_lists(list_names), None)
             )
-        if inbox.error:
-            raise inbox.error
-        assert inbox.first_delivery is not None
-        self.name, number, body = inbox.first_delivery
+        if listener.error:
+            raise listener.error
+        assert listener.first_delivery is not None
+        self.name, delivery_number, body = listener.first_delivery
         self.elements.append(body)
-        self._return_other_elements(number)
+        self._return_other_elements(delivery_number)
         self._check_pop_end()
 
     async def _subscribe_to_lists(self, names: Sequence[str]) -> list[str]:
@@ -183,9 +186,9 @@ class ListPop:
         if not missing_lists:
             await self._listener.changed
             return
-        changes = self._queues.core.mirror.changes
+        catalog_change_signal = self._queues.core.mirror.changes
         listener_change = self._listener.changed
-        listener_change.add_done_callback(lambda _: changes.notify_soon())
-        await changes.wait_until(
+        listener_change.add_done_callback(lambda _: catalog_change_signal.notify_soon())
+        await catalog_change_signal.wait_until(
             lambda: listener_change.done() or any(map(self._queues.get, missing_lists))
         )

@@ -52,9 +52,9 @@ class ListPushes:
         if name not in self._waiting:
             self._waiting[name] = deque()
             self._queues.core.tasks.start(self._send_batches(name, end), "push to a list")
-        length: asyncio.Future[int] = asyncio.get_running_loop().create_future()
-        self._waiting[name].append(_Push(records, memory_bytes, length))
-        return length
+        length_future: asyncio.Future[int] = asyncio.get_running_loop().create_future()
+        self._waiting[name].append(_Push(records, memory_bytes, length_future))
+        return length_future
 
     async def wait_until_stored(self, name: str) -> None:
         """Wait until all pushes to a list are stored or refused."""
@@ -70,12 +70,12 @@ class ListPushes:
                 records += push.records
                 memory_bytes += push.memory_bytes
             try:
-                length, refusals = await retrying(
+                list_length, refusals = await retrying(
                     partial(self._store_batch, name, end, records), None
                 )
             except StreamlogError as error:
-                length, refusals = 0, dict.fromkeys(range(len(records)), error)
-            _complete_pushes(pushes, length, len(records) - len(refusals), refusals)
+                list_length, refusals = 0, dict.fromkeys(range(len(records)), error)
+            _complete_pushes(pushes, list_length, len(records) - len(refusals), refusals)
             self._flow.add_unstored_bytes(-memory_bytes)
             self._destinations.unstored_bytes.release(self._queues.guard.user, memory_bytes)
             self._destinations.counters["refused"] += len(refusals)
@@ -86,27 +86,27 @@ class ListPushes:
         self, name: str, end: ListEnd, records: list[bytes]
     ) -> tuple[int, Refusals]:
         link = self._destinations.link_to(await self._queues.get_or_create(name, end))
-        answers: asyncio.Queue[tuple[int, Refusals]] = asyncio.Queue()
+        store_results: asyncio.Queue[tuple[int, Refusals]] = asyncio.Queue()
         link.put(
             records,
-            lambda refusals: answers.put_nowait(
+            lambda refusals: store_results.put_nowait(
                 (link.queue_length - link.later_records_stored, refusals)
             ),
         )
-        length, refusals = await answers.get()
+        list_length, refusals = await store_results.get()
         if 0 in refusals and refusals[0].reason is Reason.UNKNOWN_QUEUE:
             raise leader_unavailable_error(f"the list {name!r} was deleted during a push")
-        return length, refusals
+        return list_length, refusals
 
 
 def _complete_pushes(
-    pushes: list[_Push], length: int, stored_count: int, refusals: Refusals
+    pushes: list[_Push], list_length: int, stored_count: int, refusals: Refusals
 ) -> None:
     """Resolve the future of each push in a batch, with the list's length after that push or an error.
 
-    The queue stored the first `stored_count` records of the batch, and then held `length` elements.
+    The queue stored the first `stored_count` records of the batch, and then held `list_length` elements.
     """
-    initial_length = max(0, length - stored_count)
+    initial_length = max(0, list_length - stored_count)
     sent_count = 0
     for push in pushes:
         first_record_index = sent_count

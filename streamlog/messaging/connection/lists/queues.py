@@ -26,10 +26,10 @@ def invalid_list_operation_error(error_message: str) -> StreamlogError:
 
 def wrong_end_error(queue: CatalogQueue) -> StreamlogError:
     """Return the error for a push or a pop at the end of a list that would break its FIFO order."""
-    push, pop = "LR" if queue.push_end == "left" else "RL"
+    push_side_letter, pop_side_letter = "LR" if queue.push_end == "left" else "RL"
     return invalid_list_operation_error(
         f"lists are first in, first out here; until {queue.name!r} is empty, add to it only with"
-        f" {push}PUSH, and take from it only with {pop}POP or B{pop}POP"
+        f" {push_side_letter}PUSH, and take from it only with {pop_side_letter}POP or B{pop_side_letter}POP"
     )
 
 
@@ -75,7 +75,7 @@ class ListQueues:
             )
         return queue
 
-    async def call_host(self, name: str, **action: Any) -> CarryResponse:
+    async def call_host(self, name: str, **request_fields: Any) -> CarryResponse:
         """Send a request to the node that hosts a list's queue, and return the response.
 
         The response is empty if the list has no queue.
@@ -84,7 +84,7 @@ class ListQueues:
             if queue.session:
                 raise queue_locked_error(queue)
             try:
-                return await self.core.destinations.link_to(queue).call(**action)
+                return await self.core.destinations.link_to(queue).call(**request_fields)
             except StreamlogError as error:
                 if error.reason is not Reason.UNKNOWN_QUEUE:
                     raise

@@ -1,6 +1,7 @@
 """Connects one MQTT client to its session, which a hub on any node keeps (ADR 67 and 77).
 
 - `connection` is the interface for the protocol adapter.
-- `attachment` finds the session, and sends the client's operations to it.
-- `outbox` sends the client's messages, and `inbox` holds its deliveries.
+- `attachment` finds the hub that keeps the session, and sends the client's operations to it.
+- `outbox` sends the messages that the client publishes.
+- `inbox` holds the messages that wait to be delivered to the client.
 """

@@ -45,9 +45,13 @@ class HubAttachment:
         self.home_hub = core.hub_clients[CENTRAL_HUB]
         self.is_spread = False
         self.guest_hub: HubClient | None = None
-        self._new_guest_row: Callable[..., SessionRow] = SessionRow
+        self._make_guest_session_row: Callable[..., SessionRow] = SessionRow
         self._is_ownership_check_due: dict[HubClient, bool] = {}
-        """The hubs that have not answered a Connect yet, each with whether a check must follow."""
+        """The hubs that have not answered this connection's Connect yet.
+
+        Each value says whether, after its answer, the hub must be asked if the connection still owns its
+        session.
+        """
         self.unanswered_bytes = 0
 
     async def connect(
@@ -55,23 +59,27 @@ class HubAttachment:
     ) -> bool:
         """Create or take over a session, and return whether an existing one was resumed."""
         hub_clients = self._hub_clients
-        since_ms = self._core.clock.monotonic_ms()
-        home_of = partial(hub_clients.directory.home_hub_of, row.vhost, row.user, row.client_id)
-        await hub_clients.directory.create_hubs_if_due()
-        self.is_spread = home_of() != CENTRAL_HUB
-        attempt = partial(
-            self._connect_to_hub, client, since_ms, session=row, clean_start=clean_start
+        first_attempt_ms = self._core.clock.monotonic_ms()
+        get_home_hub = partial(
+            hub_clients.directory.home_hub_of, row.vhost, row.user, row.client_id
         )
-        self.home_hub = hub_clients[CENTRAL_HUB if hub_clients.has_central_sessions else home_of()]
-        result = await attempt(self.home_hub)
+        await hub_clients.directory.create_hubs_if_due()
+        self.is_spread = get_home_hub() != CENTRAL_HUB
+        connect_to_hub = partial(
+            self._connect_to_hub, client, first_attempt_ms, session=row, clean_start=clean_start
+        )
+        self.home_hub = hub_clients[
+            CENTRAL_HUB if hub_clients.has_central_sessions else get_home_hub()
+        ]
+        result = await connect_to_hub(self.home_hub)
         if result.is_elsewhere:
             self.home_hub.connections.pop(self.connection_number, None)
             await retrying(partial(hub_clients.directory.partition_of, 1))
             hub_clients.has_central_sessions &= result.existed
-            self.home_hub = hub_clients[home_of()]
+            self.home_hub = hub_clients[get_home_hub()]
             self.is_spread = True
-            result = await attempt(self.home_hub)
-        self._new_guest_row = partial(
+            result = await connect_to_hub(self.home_hub)
+        self._make_guest_session_row = partial(
             SessionRow,
             vhost=row.vhost,
             user=row.user,
@@ -90,7 +98,7 @@ class HubAttachment:
     async def _connect_to_hub(
         self,
         client: NotificationReceiver,
-        since_ms: float,
+        first_attempt_ms: float,
         hub_client: HubClient,
         **connect_fields: Any,
     ) -> pb.Result:
@@ -103,7 +111,9 @@ class HubAttachment:
         connect_fields |= {"may_wait": True, "is_spread": self.is_spread}
         self._is_ownership_check_due[hub_client] = False
         pause_s = TAKEOVER_PAUSE_S
-        while (result := await self.call(hub_client, since_ms, connect=connect_fields)).is_early:
+        while (
+            result := await self.call(hub_client, first_attempt_ms, connect=connect_fields)
+        ).is_early:
             await asyncio.sleep(pause_s)
             pause_s *= 2
         if self._is_ownership_check_due.pop(hub_client) and not result.is_elsewhere:
@@ -131,17 +141,17 @@ class HubAttachment:
             if self.guest_hub is None:
                 await self._connect_guest_session(client, result.guest_key)
 
-    async def _connect_guest_session(self, client: NotificationReceiver, key: int) -> None:
+    async def _connect_guest_session(self, client: NotificationReceiver, guest_key: int) -> None:
         self.guest_hub = self._hub_clients[CENTRAL_HUB]
         await self._connect_to_hub(
-            client, 0, self.guest_hub, session=self._new_guest_row(guest_key=key)
+            client, 0, self.guest_hub, session=self._make_guest_session_row(guest_key=guest_key)
         )
 
     def hub_of_packet_id(self, packet_id: int) -> HubClient:
         """Return the `HubClient` for the hub that sent the delivery with this MQTT packet id."""
         return self.guest_hub if self.guest_hub and packet_id in GUEST_PACKET_IDS else self.home_hub
 
-    def detach(self, expiry_s: int | None, last_copy: int) -> bool:
+    def detach(self, expiry_s: int | None, last_delivery_number: int) -> bool:
         """Stop receiving the hubs' notifications, and disconnect any guest session at the central hub.
 
         Return whether the caller must still send a Leave operation to the hub that stores the session.
@@ -151,7 +161,7 @@ class HubAttachment:
             self.submit(
                 self.guest_hub,
                 None,
-                leave={"expiry_s": 0 if expiry_s == 0 else None, "last_copy": last_copy},
+                leave={"expiry_s": 0 if expiry_s == 0 else None, "last_copy": last_delivery_number},
             )
         return self.home_hub.connections.pop(self.connection_number, None) is not None
 
@@ -170,15 +180,15 @@ class HubAttachment:
     async def call(self, to: HubClient, since_ms: float = 0, **action: Any) -> pb.Result:
         """Send an operation to a hub, and return its result once it is committed."""
         self.check_connected()
-        answer: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
+        result_future: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
 
         def answered(result: pb.Result) -> None:
-            if not answer.done():
-                answer.set_result(result)
+            if not result_future.done():
+                result_future.set_result(result)
 
         operation = self._send(to, answered, since_ms, action)
         try:
-            result = await answer
+            result = await result_future
         finally:
             operation.ClearField("action")  # Nobody wants it repeated after a cancellation.
         if result.is_stale:
@@ -191,10 +201,10 @@ class HubAttachment:
         self,
         hub_client: HubClient,
         on_result: ResultCallback,
-        since_ms: float,
-        action: dict[str, Any],
+        first_attempt_ms: float,
+        operation_fields: dict[str, Any],
     ) -> pb.Operation:
-        operation = pb.Operation(connection=self.connection_number, **action)
+        operation = pb.Operation(connection=self.connection_number, **operation_fields)
         size_bytes = operation.ByteSize() + MESSAGE_OVERHEAD_BYTES
 
         def answered(result: pb.Result) -> None:
@@ -202,7 +212,7 @@ class HubAttachment:
             on_result(result)
 
         self.add_unanswered_bytes(size_bytes)
-        hub_client.submit(operation, answered, since_ms)
+        hub_client.submit(operation, answered, first_attempt_ms)
         return operation
 
     def check_connected(self) -> None:

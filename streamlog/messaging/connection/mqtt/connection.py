@@ -31,9 +31,13 @@ from streamlog.serving.error_mapping import from_proto
 
 WILL_BYTES_MAX: Final = 256 << 10
 LEAVE_TIMEOUT_S: Final = 5.0
-FILTERS_AT_ONCE: Final = 100
-_STAGE_RECEIVING, _STAGE_RELEASED = 3, 4
-"""The later stages of a QoS 2 delivery. The first stage of any delivery is its QoS."""
+CONCURRENT_FILTERS_MAX: Final = 100
+_STAGE_COMMITTING_PUBREC, _STAGE_RELEASED = 3, 4
+"""The values of `HubConnection.in_flight` for a QoS 2 delivery after the client's PUBREC.
+
+The stage is 3 while the hub commits the PUBREC, and 4 afterwards, until the client's PUBCOMP.
+Before the client's first reply, the stage of any delivery is its QoS, 1 or 2.
+"""
 
 T = TypeVar("T")
 
@@ -70,7 +74,7 @@ class SubscribeOptions(NamedTuple):
 class HubConnectionListener(Protocol):
     """The callbacks of an MQTT connection's adapter. They must not block or raise."""
 
-    def on_confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
+    def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
         """Handle the outcome of published messages: all destinations stored them, or one refused them."""
 
     def on_deliveries_ready(self) -> None:
@@ -107,22 +111,31 @@ class HubConnection:
         self._has_will = False
         self._receive_max = 0
         self.in_flight: dict[int, int] = {}
-        """The stage of each delivery that the adapter has taken, by its packet id."""
+        """How far the acknowledgement of each unfinished QoS 1 or 2 delivery has come, by packet id.
+
+        The value is the delivery's QoS until the client replies. A QoS 2 delivery then goes through
+        `_STAGE_COMMITTING_PUBREC` and `_STAGE_RELEASED`.
+        """
 
     async def connect(self, client_id: str, options: ConnectOptions) -> None:
         """Take over the session of a client id. Call `leave` even if this fails."""
         check_name("client id", client_id)
         guard = self._guard
         unstored_limit = self._core.destinations.unstored_bytes
-        row = SessionRow(vhost=self._vhost, user=guard.user, client_id=client_id, roles=guard.roles)
-        row.expiry_s = options.expiry_s
-        row.receive_max = options.receive_max
+        session_row = SessionRow(
+            vhost=self._vhost, user=guard.user, client_id=client_id, roles=guard.roles
+        )
+        session_row.expiry_s = options.expiry_s
+        session_row.receive_max = options.receive_max
         if will := options.will:
             if will.envelope.exchange != TOPIC_EXCHANGE:
                 raise StreamlogError(Reason.INVALID_REQUEST, "a will cannot be sent to a queue")
             self.publisher.authorize_and_route(will.envelope)
-            row.will, row.will_delay_s = will.envelope.serialize_record(will.body), will.delay_s
-            if (will_bytes := len(row.will)) > WILL_BYTES_MAX:
+            session_row.will, session_row.will_delay_s = (
+                will.envelope.serialize_record(will.body),
+                will.delay_s,
+            )
+            if (will_bytes := len(session_row.will)) > WILL_BYTES_MAX:
                 error_message = (
                     f"the will has {will_bytes:,} bytes, and the limit is {WILL_BYTES_MAX:,}"
                 )
@@ -134,7 +147,9 @@ class HubConnection:
         )
         self._has_will = bool(will)
         self._receive_max = options.receive_max
-        self.is_resumed = await self._attachment.connect(self, row, clean_start=options.clean_start)
+        self.is_resumed = await self._attachment.connect(
+            self, session_row, clean_start=options.clean_start
+        )
 
     def leave(self, *, send_will: bool = False, expiry_s: int | None = None) -> None:
         """Disconnect from the MQTT session, after all earlier operations have been sent.
@@ -145,19 +160,19 @@ class HubConnection:
         self._on_end = _ignore
         self.publisher.confirm = _ignore
         self.publisher.send_now()
-        last_copies = self._inbox.clear()
-        if self._attachment.detach(expiry_s, last_copies.central):
+        last_taken_deliveries = self._inbox.clear()
+        if self._attachment.detach(expiry_s, last_taken_deliveries.central):
             leave_fields = {
                 "send_will": send_will,
                 "expiry_s": expiry_s,
-                "last_copy": last_copies.central
+                "last_copy": last_taken_deliveries.central
                 if self._attachment.home_hub.hub == CENTRAL_HUB
-                else last_copies.other,
+                else last_taken_deliveries.other,
             }
-            leave = partial(
+            send_leave = partial(
                 self._attachment.submit, self._attachment.home_hub, None, leave=leave_fields
             )
-            self._outbox.close(leave, has_will=send_will and self._has_will)
+            self._outbox.close(send_leave, has_will=send_will and self._has_will)
 
     async def wait_until_disconnected(self) -> None:
         """Wait for up to LEAVE_TIMEOUT_S until the hub has committed the disconnect that `leave` sent."""
@@ -241,16 +256,20 @@ class HubConnection:
         subscribe = pb.Subscribe(
             retain_handling=options.pop("retain_handling"), subscription=options
         )
-        request = pb.ReadRetainedRequest(vhost=self._vhost, pattern=subscription.pattern)
+        retained_request = pb.ReadRetainedRequest(vhost=self._vhost, pattern=subscription.pattern)
         result = await self._attachment.call(hub_client, subscribe=subscribe)
-        position = 0
+        first_page_position = 0
         while result.is_early:
             async with hub_client.retained_fetch_slots:
-                page = await hub_clients[CENTRAL_HUB].call("ReadRetained", request, pb.RetainedPage)
-                page.position = position = position or page.position
-                subscribe.retained.CopyFrom(page)
+                retained_page = await hub_clients[CENTRAL_HUB].call(
+                    "ReadRetained", retained_request, pb.RetainedPage
+                )
+                retained_page.position = first_page_position = (
+                    first_page_position or retained_page.position
+                )
+                subscribe.retained.CopyFrom(retained_page)
                 result = await self._attachment.call(hub_client, subscribe=subscribe)
-                request.after = page.after
+                retained_request.after = retained_page.after
 
     def _hub_client_for(self, subscription: SubscribeOptions) -> HubClient:
         return (
@@ -271,9 +290,11 @@ class HubConnection:
         return [result.existed for result in results]
 
     async def _run_for_filters(
-        self, filters: Sequence[SubscribeOptions], work: Callable[[SubscribeOptions], Awaitable[T]]
+        self,
+        filters: Sequence[SubscribeOptions],
+        handle_filter: Callable[[SubscribeOptions], Awaitable[T]],
     ) -> list[T]:
-        """Run `work` for each MQTT topic filter, in concurrent batches, and return the results in order.
+        """Run `handle_filter` for each MQTT topic filter, in concurrent batches, and return the results in order.
 
         A batch has at most one filter with wildcards, because such a filter may match many retained
         messages.
@@ -282,14 +303,14 @@ class HubConnection:
         self.publisher.send_now()
         while len(results) < len(filters):
             filters_by_pattern: dict[str, SubscribeOptions] = {}
-            for topic_filter in filters[len(results) : len(results) + FILTERS_AT_ONCE]:
+            for topic_filter in filters[len(results) : len(results) + CONCURRENT_FILTERS_MAX]:
                 if topic_filter.pattern in filters_by_pattern:
                     break
                 filters_by_pattern[topic_filter.pattern] = topic_filter
                 if "#" in topic_filter.pattern or "*" in topic_filter.pattern:
                     break
             await self._guard.wait_for_quota(QuotaKind.CALL, len(filters_by_pattern))
-            results += await asyncio.gather(*map(work, filters_by_pattern.values()))
+            results += await asyncio.gather(*map(handle_filter, filters_by_pattern.values()))
         return results
 
     # Deliveries.
@@ -360,7 +381,7 @@ class HubConnection:
             on_marked(result.existed)
 
         if (stage := self.in_flight.get(packet_id)) == 2:
-            self.in_flight[packet_id] = _STAGE_RECEIVING
+            self.in_flight[packet_id] = _STAGE_COMMITTING_PUBREC
             self._attachment.submit(
                 self._attachment.hub_of_packet_id(packet_id), released, received=packet_id
             )

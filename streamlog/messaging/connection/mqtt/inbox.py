@@ -16,7 +16,7 @@ NODE_BYTES_MAX: Final = 128 << 20
 
 Above either limit, a client that is behind loses QoS 0 messages. The hub limits the other messages.
 """
-BEHIND_BYTES: Final = 64 << 10
+SLOW_CLIENT_THRESHOLD_BYTES: Final = 64 << 10
 """The size of waiting deliveries above which a client counts as behind."""
 
 
@@ -34,14 +34,18 @@ class MqttDelivery(NamedTuple):
 
 
 class LastTakenDeliveries(NamedTuple):
-    """The row numbers of the last QoS 1 or 2 deliveries that an MQTT connection's adapter has taken.
+    """The sequence numbers of the last QoS 1 or 2 deliveries that an MQTT adapter has taken to send.
 
-    One is for the central hub, and one for the other hub that the connection may use.
+    Each hub numbers its own deliveries. `central` is the number from the central hub, and `other` the
+    number from the one other hub that the connection may use.
     """
 
     central: int
     other: int
-    """A connection gets deliveries from at most one hub besides the central hub."""
+    """The number of the last delivery taken from a hub other than the central one.
+
+    A connection gets deliveries from at most one such hub.
+    """
 
 
 class DeliveryInbox:
@@ -59,27 +63,37 @@ class DeliveryInbox:
         self._hub_clients = hub_clients
         self._size_bytes = 0
         self._last_central_delivery = self._last_other_hub_delivery = 0
-        """The last copy from the central hub, and the last one from another hub."""
+        """The numbers of the last QoS 1 or 2 deliveries from the central hub and from any other hub.
+
+        A delivery whose number is not higher is a duplicate.
+        """
         self.deliveries: deque[MqttDelivery] = deque()
 
     def put(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> bool:
         """Add a delivery unless it is a duplicate. Return False if it was dropped for lack of room."""
-        if copy := notice.copy:
-            if copy <= (
+        if delivery_number := notice.copy:
+            if delivery_number <= (
                 self._last_central_delivery if hub == CENTRAL_HUB else self._last_other_hub_delivery
             ):
                 return True
             if hub == CENTRAL_HUB:
-                self._last_central_delivery = copy
+                self._last_central_delivery = delivery_number
             else:
-                self._last_other_hub_delivery = copy
-        elif self._size_bytes > BEHIND_BYTES and (
+                self._last_other_hub_delivery = delivery_number
+        elif self._size_bytes > SLOW_CLIENT_THRESHOLD_BYTES and (
             self._size_bytes > INBOX_BYTES_MAX or self._hub_clients.untaken_bytes > NODE_BYTES_MAX
         ):
             return False
-        flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
+        delivery_flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
         self.deliveries.append(
-            MqttDelivery(message, notice.qos, notice.packet_id, *flags, copy, hub == CENTRAL_HUB)
+            MqttDelivery(
+                message,
+                notice.qos,
+                notice.packet_id,
+                *delivery_flags,
+                delivery_number,
+                hub == CENTRAL_HUB,
+            )
         )
         if message:
             self._size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes

@@ -26,7 +26,7 @@ from streamlog.model.messaging.entries import RETAINED, CatalogBinding
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import from_proto
 
-_INTERNAL_PACKET_IDS: Final = 1 << 31
+_INTERNAL_PACKET_ID_COUNT: Final = 1 << 31
 
 AcceptCallback = Callable[[StreamlogError | None], None]
 
@@ -39,14 +39,19 @@ class PublishOutbox:
         self._hub_clients = core.hub_clients
         self._attachment = attachment
         self._waiting: deque[tuple[Callable[[], None], bool]] = deque()
-        """Each entry has the function that sends some messages, and whether they need the home."""
+        """The sends that have not started yet, in publishing order.
+
+        Each entry has the function that sends some messages, and whether those messages must go through
+        the hub that stores the client's session.
+        """
         self._waiting_for_home_hub_count = self._in_flight_count = self._last_internal_packet_id = 0
         self._sends_via_home_hub = self._has_will = False
         self._send_leave: Callable[[], None] | None = None
         self.pending_exactly_once: dict[int, tuple[pb.Accept, list[AcceptCallback]]] = {}
-        """The Accept and the callbacks of each message for the home hub, by its packet id.
+        """The unanswered messages that go through the hub that stores the session, by packet id.
 
-        An Accept with the token 0 has not been sent yet.
+        Each value has the `pb.Accept` request that carries the message, and the callbacks for its result.
+        A request whose token is 0 has not been sent yet.
         """
 
     def put(
@@ -81,7 +86,7 @@ class PublishOutbox:
             unanswered_count = len(records if self._sends_via_home_hub else hubs)
             for destination in () if self._sends_via_home_hub else hubs:
                 hub_client = self._hub_clients[hub_of_destination(destination)]
-                connection = (
+                connection_number = (
                     self._attachment.connection_number
                     if hub_client is self._attachment.home_hub
                     else 0
@@ -91,20 +96,20 @@ class PublishOutbox:
                     self._attachment.user,
                     records,
                     partial(stored, destination),
-                    connection,
+                    connection_number,
                 )
             for index, record in enumerate(records if self._sends_via_home_hub else ()):
                 self._last_internal_packet_id = (
-                    self._last_internal_packet_id % _INTERNAL_PACKET_IDS + 1
+                    self._last_internal_packet_id % _INTERNAL_PACKET_ID_COUNT + 1
                 )
-                accept = pb.Accept(
+                accept_request = pb.Accept(
                     packet_id=PACKET_ID_MAX + self._last_internal_packet_id, record=record
                 )
-                self.pending_exactly_once[accept.packet_id] = (
-                    accept,
-                    [partial(accepted, index, accept.packet_id)],
+                self.pending_exactly_once[accept_request.packet_id] = (
+                    accept_request,
+                    [partial(accepted, index, accept_request.packet_id)],
                 )
-                self._send_exactly_once(accept)
+                self._send_exactly_once(accept_request)
 
         self._attachment.add_unanswered_bytes(size_bytes)
         self._enqueue(send, needs_home=hubs[0].kind == RETAINED)
@@ -141,10 +146,10 @@ class PublishOutbox:
             self._attachment.add_unanswered_bytes(-len(record))
             self._on_send_finished()
 
-        accept = pb.Accept(packet_id=packet_id, record=record)
-        self.pending_exactly_once[packet_id] = accept, [accepted]
+        accept_request = pb.Accept(packet_id=packet_id, record=record)
+        self.pending_exactly_once[packet_id] = accept_request, [accepted]
         self._attachment.add_unanswered_bytes(len(record))
-        self._enqueue(partial(self._send_exactly_once, accept), needs_home=True)
+        self._enqueue(partial(self._send_exactly_once, accept_request), needs_home=True)
 
     def close(self, leave: Callable[[], None], *, has_will: bool) -> None:
         """Call `leave`, which disconnects the session, once it cannot overtake a published message.
@@ -159,7 +164,9 @@ class PublishOutbox:
     def _fail_unanswered(self) -> None:
         """Fail the messages that the session's hub has not answered, because the connection is closed."""
         sent_packet_ids = [
-            key for key, (accept, _) in self.pending_exactly_once.items() if accept.token
+            packet_id
+            for packet_id, (accept_request, _) in self.pending_exactly_once.items()
+            if accept_request.token
         ]
         for _, callbacks in list(map(self.pending_exactly_once.pop, sent_packet_ids)):
             callbacks[0](leader_unavailable_error("the connection is closed"))
@@ -182,53 +189,57 @@ class PublishOutbox:
         while messages are in flight on the other path.
         """
         while self._waiting:
-            through_home = self._waiting_for_home_hub_count > 0 or (
+            must_use_home_hub = self._waiting_for_home_hub_count > 0 or (
                 self._sends_via_home_hub and not self._attachment.is_connected
             )
-            if self._in_flight_count and through_home != self._sends_via_home_hub:
+            if self._in_flight_count and must_use_home_hub != self._sends_via_home_hub:
                 return
             send, needs_home = self._waiting.popleft()
             if needs_home:
                 self._waiting_for_home_hub_count -= 1
             self._in_flight_count += 1
-            self._sends_via_home_hub = through_home
+            self._sends_via_home_hub = must_use_home_hub
             send()
-        is_overtaking = self._has_will and self._attachment.is_spread and self._in_flight_count
-        if (leave := self._send_leave) and (self._sends_via_home_hub or not is_overtaking):
+        can_will_overtake = self._has_will and self._attachment.is_spread and self._in_flight_count
+        if (send_leave := self._send_leave) and (self._sends_via_home_hub or not can_will_overtake):
             self._send_leave = None
-            leave()
+            send_leave()
             self._fail_unanswered()
 
     # The home hub's answers.
 
     def resend_unanswered(self) -> None:
         """Resend the messages that the session's hub has not answered, as answers may have been lost."""
-        for accept, _ in self.pending_exactly_once.values():
-            if accept.token:
-                self._send_exactly_once(accept)
+        for accept_request, _ in self.pending_exactly_once.values():
+            if accept_request.token:
+                self._send_exactly_once(accept_request)
 
-    def _send_exactly_once(self, accept: pb.Accept) -> None:
+    def _send_exactly_once(self, accept_request: pb.Accept) -> None:
         """Ask the session's hub to publish a message exactly once.
 
         Each attempt has a new token, so that the answers to earlier attempts are ignored.
         """
-        accept.token = token = next(self._destinations.ids)
+        accept_request.token = attempt_token = next(self._destinations.ids)
 
         def answered(result: pb.Result) -> None:
             if result.HasField("error"):
                 self.on_exactly_once_result(
-                    pb.Notice(packet_id=accept.packet_id, token=token, error=result.error)
+                    pb.Notice(
+                        packet_id=accept_request.packet_id, token=attempt_token, error=result.error
+                    )
                 )
 
-        self._attachment.submit(self._attachment.home_hub, answered, accept=accept)
+        self._attachment.submit(self._attachment.home_hub, answered, accept=accept_request)
 
     def on_exactly_once_result(self, notification: pb.Notice) -> None:
         """Pass the hub's result for an exactly-once publish to its callbacks.
 
         The result of any attempt but the latest is ignored.
         """
-        accept, callbacks = self.pending_exactly_once.get(notification.packet_id, (None, []))
-        if accept is not None and accept.token == notification.token:
+        accept_request, callbacks = self.pending_exactly_once.get(
+            notification.packet_id, (None, [])
+        )
+        if accept_request is not None and accept_request.token == notification.token:
             del self.pending_exactly_once[notification.packet_id]
             for callback in callbacks:
                 callback(from_proto(notification.error) if notification.HasField("error") else None)

@@ -29,7 +29,10 @@ from streamlog.queues.stream_groups.pages import PAGE_ENTRIES_MAX, id_from_proto
 from streamlog.queues.v1 import stream_groups_pb2 as pb
 
 GROUP_REPLY_BYTES: Final = 8 << 20
-"""The size of a reply, as `reading` counts it, at which a command takes no further entries."""
+"""The size of a reply at which a command takes no further entries from consumer groups.
+
+The size includes ITEM_OVERHEAD_BYTES for each id, field name and value.
+"""
 
 
 class ClaimOptions(NamedTuple):
@@ -89,25 +92,25 @@ class StreamGroupReader:
         return entries
 
     async def auto_claim(
-        self, group: StreamGroupHandle, first_id: EntryId, count: int, claim: ClaimOptions
+        self, group: StreamGroupHandle, first_id: EntryId, count: int, claim_options: ClaimOptions
     ) -> tuple[list[StreamEntry], EntryId]:
         """Claim up to `count` idle pending entries from `first_id` on, as XAUTOCLAIM does.
 
         Return the entries and the id at which to continue, which is 0-0 at the end.
         """
         return await self._scan_pending(
-            group, pb.GROUP_VERB_CLAIM, first_id, count, **claim._asdict()
+            group, pb.GROUP_VERB_CLAIM, first_id, count, **claim_options._asdict()
         )
 
     async def claim(
-        self, group: StreamGroupHandle, ids: list[EntryId], claim: ClaimOptions
+        self, group: StreamGroupHandle, ids: list[EntryId], claim_options: ClaimOptions
     ) -> list[StreamEntry]:
         """Claim the given entries, if they are pending and have been idle for long enough."""
         entries = list[StreamEntry]()
         next_index = 0
         while next_index < len(ids) and self._has_room:
             request = self._page_request(
-                group, pb.GROUP_VERB_CLAIM, PAGE_ENTRIES_MAX, **claim._asdict()
+                group, pb.GROUP_VERB_CLAIM, PAGE_ENTRIES_MAX, **claim_options._asdict()
             )
             request.ids.extend(map(id_to_proto, ids[next_index : next_index + PAGE_ENTRIES_MAX]))
             next_index += (await self._read_page(group, request, entries)).count

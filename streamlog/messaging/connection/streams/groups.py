@@ -1,4 +1,4 @@
-"""Gives a session the consumer groups of streams, under its user's permissions and quotas.
+"""Manages the consumer groups of Redis streams for one client, under its permissions and quotas.
 
 A group is the native queue `TOPIC.GROUP` (`streamlog.queues.stream_groups`), and has the ACLs of
 that queue. Every coroutine waits through a failover, and raises StreamlogError or GroupNotFound.
@@ -30,7 +30,7 @@ from streamlog.queues.v1.owner_pb2 import Owner
 
 NAME_BYTES_MAX: Final = 255
 """The longest name of a group or a consumer."""
-_READABLE_CHARACTERS: Final = 168
+_UNHASHED_NAME_CHARACTERS_MAX: Final = 168
 """The length at which a group's queue name is cut off. A hash then fills it up to the limit of 200."""
 _READ_ONLY_VERBS: Final = (pb.GROUP_VERB_DESCRIBE, pb.GROUP_VERB_LIST_PENDING)
 _AUDITED_METHODS: Final = {
@@ -68,9 +68,9 @@ def group_queue_name(topic: str, group: bytes) -> str:
     """
     underscore_escaped_name = group.replace(b"_", b"__")
     escaped_name = re.sub(rb"[^\w-]", lambda match: b"_%02x" % match[0][0], underscore_escaped_name)
-    if len(name := f"{topic}.{escaped_name.decode()}") <= _READABLE_CHARACTERS:
+    if len(name := f"{topic}.{escaped_name.decode()}") <= _UNHASHED_NAME_CHARACTERS_MAX:
         return name
-    return name[:_READABLE_CHARACTERS] + sha256(name.encode()).hexdigest()[:32]
+    return name[:_UNHASHED_NAME_CHARACTERS_MAX] + sha256(name.encode()).hexdigest()[:32]
 
 
 async def describe_stream_groups(
@@ -78,7 +78,7 @@ async def describe_stream_groups(
 ) -> list[pb.GroupStatus]:
     """Describe a stream's consumer groups, leaving out any that the user may not describe."""
     topic = stream.topic
-    prefix = f"{stream.topic.name}."[:_READABLE_CHARACTERS]
+    prefix = f"{stream.topic.name}."[:_UNHASHED_NAME_CHARACTERS_MAX]
     statuses = await stream.retrying(lambda: core.stream_groups.groups_of(topic.topic_id, prefix))
     named_statuses = (
         (group_queue_name(topic.name, status.group.name), status) for status in statuses
@@ -109,11 +109,14 @@ class StreamGroupHandle:
 
     def check_permission(self, verb: pb.GroupVerb) -> None:
         """Raise PERMISSION_DENIED unless the user may apply the operation `verb` to this group."""
-        use = "look at" if verb in _READ_ONLY_VERBS else "take from"
-        self._streams.check_permission(use, self.key)
-        known_as = f"the consumer group {to_text(self._group_name)!r}"
+        permission_verb = "look at" if verb in _READ_ONLY_VERBS else "take from"
+        self._streams.check_permission(permission_verb, self.key)
+        display_name = f"the consumer group {to_text(self._group_name)!r}"
         self._guard.check(
-            "change" if verb in _AUDITED_METHODS else use, NATIVE_QUEUE, self._queue, known_as
+            "change" if verb in _AUDITED_METHODS else permission_verb,
+            NATIVE_QUEUE,
+            self._queue,
+            display_name,
         )
 
     async def create(self, after: EntryId | None, *, makes_stream: bool) -> bool:
@@ -158,17 +161,17 @@ class StreamGroupHandle:
         """Add a consumer, and return 1 if it is new, or else 0."""
         return (await self.call(self.new_request(pb.GROUP_VERB_ADD_HOLDER, holder=name))).count
 
-    async def delete_consumer(self, name: bytes) -> int:
-        """Delete a consumer with its pending entries, and return their number."""
-        total = count = await self._call_and_audit(
-            self.new_request(pb.GROUP_VERB_DELETE_HOLDER, holder=name)
+    async def delete_consumer(self, consumer_name: bytes) -> int:
+        """Delete a consumer with its pending entries, and return how many pending entries it had."""
+        total_deleted_count = deleted_count = await self._call_and_audit(
+            self.new_request(pb.GROUP_VERB_DELETE_HOLDER, holder=consumer_name)
         )
-        while count == DELETED_AT_ONCE:
-            count = (
-                await self.call(self.new_request(pb.GROUP_VERB_DELETE_HOLDER, holder=name))
+        while deleted_count == DELETED_AT_ONCE:
+            deleted_count = (
+                await self.call(self.new_request(pb.GROUP_VERB_DELETE_HOLDER, holder=consumer_name))
             ).count
-            total += count
-        return total
+            total_deleted_count += deleted_count
+        return total_deleted_count
 
     async def acknowledge(self, ids: list[EntryId]) -> int:
         """Acknowledge entries, and return how many of them were pending."""
@@ -190,25 +193,31 @@ class StreamGroupHandle:
         self.check_permission(pb.GROUP_VERB_ACKNOWLEDGE)
         if await self._streams.find(self.key, "look at") is None:
             raise GroupNotFound(self.key, self._group_name, has_stream=False)
-        part = bundle.acknowledgement_part(self._queue)
-        first_index = len(part.request.entries)
-        new_ids = [entry_id for entry_id in ids if part.add_if_new(entry_id)]
-        part.request.entries.extend(map(id_to_proto, new_ids))
-        return lambda: sum(part.were_pending[first_index : first_index + len(new_ids)])
+        acknowledgement_part = bundle.acknowledgement_part(self._queue)
+        first_index = len(acknowledgement_part.request.entries)
+        new_ids = [entry_id for entry_id in ids if acknowledgement_part.add_if_new(entry_id)]
+        acknowledgement_part.request.entries.extend(map(id_to_proto, new_ids))
+        return lambda: sum(
+            acknowledgement_part.were_pending[first_index : first_index + len(new_ids)]
+        )
 
     async def describe(self) -> pb.GroupStatus:
         """Describe the group and its consumers."""
         return (await self.call(self.new_request(pb.GROUP_VERB_DESCRIBE))).groups[0]
 
     async def list_pending(
-        self, ids: tuple[EntryId, EntryId], count: int, consumer: bytes | None, idle_ms_min: int
+        self,
+        id_range: tuple[EntryId, EntryId],
+        count: int,
+        consumer: bytes | None,
+        idle_ms_min: int,
     ) -> list[PendingEntry]:
         """Return up to `count` pending entries between two ids, which are both included."""
         request = self.new_request(
             pb.GROUP_VERB_LIST_PENDING, holder=consumer, idle_ms_min=idle_ms_min
         )
-        request.first.CopyFrom(id_to_proto(ids[0]))
-        request.last.CopyFrom(id_to_proto(ids[1]))
+        request.first.CopyFrom(id_to_proto(id_range[0]))
+        request.last.CopyFrom(id_to_proto(id_range[1]))
         pending_entries: list[PendingEntry] = []
         while True:
             request.count = min(count - len(pending_entries), PAGE_ENTRIES_MAX + 1)
@@ -260,8 +269,8 @@ class StreamGroupHandle:
             finally:
                 request.is_repeated = True
 
-        waits = request.verb == pb.GROUP_VERB_WAIT
-        return await stream.retrying(attempt, None if waits else OPERATION_TIMEOUT_S)
+        is_wait_request = request.verb == pb.GROUP_VERB_WAIT
+        return await stream.retrying(attempt, None if is_wait_request else OPERATION_TIMEOUT_S)
 
     async def _call_and_audit(self, request: pb.GroupRequest) -> int:
         """Send a request that changes the group, charge it to the user's quota, and audit it.
@@ -270,14 +279,14 @@ class StreamGroupHandle:
         """
         self.check_permission(request.verb)
         await self._guard.wait_for_quota(QuotaKind.CHANGE, 1)
-        fields = {"queue": self._queue}
+        audit_fields = {"queue": self._queue}
         outcome = "CANCELLED"
         if request.HasField("holder"):
-            fields["consumer"] = request.holder.decode(errors="backslashreplace")
+            audit_fields["consumer"] = request.holder.decode(errors="backslashreplace")
         try:
             count = (await self.call(request)).count
-            exists = request.verb == pb.GROUP_VERB_CREATE and not count
-            outcome = Reason.QUEUE_EXISTS.name if exists else "OK"
+            is_existing_group = request.verb == pb.GROUP_VERB_CREATE and not count
+            outcome = Reason.QUEUE_EXISTS.name if is_existing_group else "OK"
         except GroupNotFound:
             outcome = ""
             raise
@@ -286,7 +295,7 @@ class StreamGroupHandle:
             raise
         finally:
             if outcome:
-                self._guard.audit(_AUDITED_METHODS[request.verb], fields, outcome)
+                self._guard.audit(_AUDITED_METHODS[request.verb], audit_fields, outcome)
         return count
 
 

@@ -17,8 +17,8 @@ from streamlog.model.internal_topics import INTERNAL_PREFIX
 from streamlog.model.messaging.names import DEFAULT_VHOST, STORED_PREFIX, stored_name
 
 ESCAPED_PREFIX: Final = "redis."
-_RESERVED: Final = (ESCAPED_PREFIX, STORED_PREFIX, INTERNAL_PREFIX, ".")
-_PLAIN: Final = re.compile(r"[a-zA-Z0-9._-]+")
+_RESERVED_TOPIC_PREFIXES: Final = (ESCAPED_PREFIX, STORED_PREFIX, INTERNAL_PREFIX, ".")
+_VALID_TOPIC_NAME_PATTERN: Final = re.compile(r"[a-zA-Z0-9._-]+")
 _ESCAPES: Final = {
     **{byte: f"_{byte:02x}" for byte in range(256) if not re.match(r"[a-zA-Z0-9-]", chr(byte))},
     ord(":"): ".",
@@ -28,10 +28,14 @@ _ESCAPES: Final = {
 
 def stream_topic_name(vhost: str, key: bytes) -> str:
     """Return the name of a stream's topic. For a very long key, the result is too long to be valid."""
-    text = key[: TOPIC_NAME_CHARACTERS_MAX + 1].decode("latin-1")
-    if vhost == DEFAULT_VHOST and _PLAIN.fullmatch(text) and not text.startswith(_RESERVED):
-        return text
-    return _escaped_prefix(vhost) + text.translate(_ESCAPES)
+    key_text = key[: TOPIC_NAME_CHARACTERS_MAX + 1].decode("latin-1")
+    if (
+        vhost == DEFAULT_VHOST
+        and _VALID_TOPIC_NAME_PATTERN.fullmatch(key_text)
+        and not key_text.startswith(_RESERVED_TOPIC_PREFIXES)
+    ):
+        return key_text
+    return _escaped_prefix(vhost) + key_text.translate(_ESCAPES)
 
 
 def _escaped_prefix(vhost: str) -> str:

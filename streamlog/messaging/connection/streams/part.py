@@ -1,4 +1,4 @@
-"""Stores the entries that one commit adds to a stream."""
+"""Stores the entries that one Redis transaction (MULTI and EXEC) adds to a stream."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ class StreamCommitPart(CommitPart):
         self._stream = stream
         self.additions = list[PendingAddition]()
         self.results: list[asyncio.Future[AddResult]] = []
-        """The future that the callback of each addition completes."""
-        self._stored: list[AppendResponse] = []
+        """One future for each entry in `additions`, which gets the entry's id or an error."""
+        self._append_responses: list[AppendResponse] = []
 
     @property
     def is_atomic_without_transaction(self) -> bool:
@@ -41,7 +41,7 @@ class StreamCommitPart(CommitPart):
         await asyncio.wait(self.results)
 
     async def store_in_transaction(self, writer: Writer) -> bool:
-        self._stored = [
+        self._append_responses = [
             await self._stream.append(
                 transactional_append_request(
                     writer, first_sequence, timestamped_records(batch, self._core.clock)
@@ -53,7 +53,7 @@ class StreamCommitPart(CommitPart):
 
     async def after_commit(self) -> None:
         for (_, batch), append_result in zip(
-            split_into_batches(self.additions), self._stored, strict=True
+            split_into_batches(self.additions), self._append_responses, strict=True
         ):
             for addition, result in zip(
                 batch, await trim_and_get_entry_ids(self._stream, batch, append_result), strict=True

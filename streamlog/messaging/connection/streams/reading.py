@@ -28,12 +28,16 @@ from streamlog.v1.record_pb2 import Record
 REPLY_BYTES_MAX: Final = 32 << 20
 """The size limit of a reply that has more than one entry."""
 ITEM_OVERHEAD_BYTES: Final = 100
-"""Each id, name and value counts as this much more than its length."""
+"""The bytes added to the length of each entry id, field name and value when a reply is measured."""
 RESERVE_STEP_BYTES: Final = 256 << 10
 STREAMS_MAX: Final = 1_000
 """The most streams that one command reads."""
-LATE_END_MS: Final = 20
-"""If finding a stream's end takes longer than this, as in an election, `$` is resolved by the clock."""
+END_LOOKUP_DELAY_MAX_MS: Final = 20
+"""How long finding a stream's end may take before XREAD's id `$` is resolved by the clock instead.
+
+`$` asks for the entries added after the command arrived. After a longer delay, as in an election,
+the stream's end may already lie beyond some of those entries.
+"""
 
 
 @dataclass(slots=True)
@@ -122,17 +126,21 @@ class StreamReplyReader:
             cursor.searched_to = 0
         try:
             bounds = await stream.read_bounds()
-            is_late = self._core.clock.wall_ms() > self._command_arrived_ms + LATE_END_MS
-            if start_after == "end" and is_late and stream.has_append_times:
+            was_end_lookup_slow = (
+                self._core.clock.wall_ms() > self._command_arrived_ms + END_LOOKUP_DELAY_MAX_MS
+            )
+            if start_after == "end" and was_end_lookup_slow and stream.has_append_times:
                 start_after = EntryId(self._command_arrived_ms + 1, 0).plus(-1)
             if start_after == "last":
                 entries = await self.read_entries(stream, bounds, 1, backwards=True)
             elif start_after != "end":
-                start = max(
+                start_offset = max(
                     await stream.first_offset_from_id(start_after.plus(1), bounds),
                     cursor.searched_to,
                 )
-                entries = await self.read_entries(stream, bounds._replace(start=start), count)
+                entries = await self.read_entries(
+                    stream, bounds._replace(start=start_offset), count
+                )
             cursor.searched_to = bounds.end
         except StreamlogError as error:
             if error.reason is not Reason.UNKNOWN_TOPIC:

@@ -1,4 +1,4 @@
-"""Gives one session its streams, under its user's permissions and quotas.
+"""Finds, creates and changes Redis streams for one client, under its user's permissions and quotas.
 
 A stream has the ACLs of its topic. Trimming needs the permission to delete, as in every protocol.
 """
@@ -35,7 +35,10 @@ from streamlog.partitions.keys import missing_key_error
 from streamlog.v1.record_pb2 import Record
 
 AUDITED_TRIMS_MAX: Final = 1_000
-"""The most streams for which a session remembers that it has audited an XADD with a trim."""
+"""How many streams a connection remembers as having had a trimming XADD written to the audit log.
+
+Only the first such XADD to a stream is audited. At this limit, the connection forgets them all.
+"""
 WRITABLE_STREAMS_MAX: Final = 100
 """The most streams for which a session remembers that it may add entries."""
 
@@ -62,8 +65,11 @@ class RedisStreams:
         self._flow = flow
         self._audited_topic_ids: set[int] = set()
         self._writable_streams: dict[bytes, TopicStream] = {}
-        """Existing streams that the user may add to, as of the metadata's `_checked_offset`."""
-        self._checked_offset = -1
+        """A cache, by key, of existing streams to which the user may add entries.
+
+        It is valid only while the cluster's metadata is at the offset `_cache_metadata_offset`.
+        """
+        self._cache_metadata_offset = -1
 
     def topic_name(self, key: bytes) -> str:
         """Return the name of a stream's topic, which need not exist."""
@@ -80,9 +86,14 @@ class RedisStreams:
     def check_permission(self, verb: str, key: bytes) -> None:
         """Raise PERMISSION_DENIED unless the user may do `verb`, such as "send to", with a stream."""
         if self._guard.user:
-            name = stream_topic_name(self._vhost, key)
-            text = to_text(key[:TOPIC_NAME_CHARACTERS_MAX])
-            self._guard.check(verb, TOPIC, name, "" if name == text else f"the stream {text!r}")
+            topic_name = stream_topic_name(self._vhost, key)
+            key_text = to_text(key[:TOPIC_NAME_CHARACTERS_MAX])
+            self._guard.check(
+                verb,
+                TOPIC,
+                topic_name,
+                "" if topic_name == key_text else f"the stream {key_text!r}",
+            )
 
     async def exists_in_latest_metadata(self, key: bytes) -> bool:
         """Return whether the key's topic exists according to the controllers' latest metadata."""
@@ -153,31 +164,35 @@ class RedisStreams:
         return True
 
     async def _change_and_audit(
-        self, method: str, name: str, attempt: Callable[[], Awaitable[object]], harmless: Reason
+        self,
+        audit_method: str,
+        topic_name: str,
+        make_change: Callable[[], Awaitable[object]],
+        ignored_reason: Reason,
     ) -> None:
         await self._guard.wait_for_quota(QuotaKind.CHANGE, 1)
         outcome = "CANCELLED"
         try:
-            await retrying(attempt)
+            await retrying(make_change)
             outcome = "OK"
         except StreamlogError as error:
             outcome = error.reason.name
-            if error.reason is not harmless:
+            if error.reason is not ignored_reason:
                 raise
         finally:
-            self._guard.audit(method, {"name": name}, outcome)
+            self._guard.audit(audit_method, {"name": topic_name}, outcome)
 
     async def trim(self, stream: TopicStream, trim: StreamTrim) -> int:
-        """Remove a stream's oldest entries, and return their number."""
+        """Remove a stream's oldest entries as `trim` says, and return how many were removed."""
         self._guard.check("delete", TOPIC, name := stream.topic.name)
         stream.check_trim(trim)
         bounds = await stream.read_bounds()
-        if (start := await stream.start_after_trim(trim, bounds)) == bounds.start:
+        if (new_start_offset := await stream.start_after_trim(trim, bounds)) == bounds.start:
             return 0
-        count = await stream.length(bounds._replace(end=start))
-        remove = partial(stream.remove_below, start)
+        trimmed_count = await stream.length(bounds._replace(end=new_start_offset))
+        remove = partial(stream.remove_below, new_start_offset)
         await self._change_and_audit("TrimStream", name, remove, Reason.UNKNOWN_TOPIC)
-        return count
+        return trimmed_count
 
     async def add(
         self,
@@ -189,17 +204,17 @@ class RedisStreams:
         may_create: bool,
         bundle: CommitBundle | None = None,
     ) -> asyncio.Future[AddResult]:
-        """Validate the entry of an XADD and queue it. Return a future for its id, or for an error.
+        """Validate the entry of an XADD and start appending it. Return a future for its id, or an error.
 
-        `stream` is the result of `find` with the verb "send to". If that is None, the stream is
-        created. `may_create` says whether the stream is also created again if it is deleted before the
-        entry is stored. With a `bundle`, the entry only joins that transaction, and the future
-        completes if the transaction commits.
+        `stream` is the result of `find` with the verb "send to". If that is None, the stream is created.
+        `may_create` says whether the stream is also created again if it is deleted before the entry is
+        stored. With a `bundle`, the entry only joins that transaction, and the future completes if the
+        transaction commits.
         """
         core = self._core
-        name = stream_topic_name(self._vhost, key)
+        topic_name = stream_topic_name(self._vhost, key)
         config = writable_config(stream.topic) if stream else TopicConfig()
-        record = _checked_record(name, config, fields)
+        record = _checked_record(topic_name, config, fields)
         if trim is not None:
             self.check_permission("delete", key)
         stream = stream or await self.create(key)
@@ -211,7 +226,7 @@ class RedisStreams:
         if not self._flow.may_publish:
             await self._flow.wait_until_may_publish()
         result_future: asyncio.Future[AddResult] = asyncio.get_running_loop().create_future()
-        create = partial(self.create, key) if may_create else None
+        recreate_stream = partial(self.create, key) if may_create else None
 
         def done(result: AddResult) -> None:
             with suppress(asyncio.InvalidStateError):  # The connection has ended.
@@ -220,23 +235,24 @@ class RedisStreams:
         if bundle:
             size_bytes = record.ByteSize()
             part = bundle.get_or_add_part(partial(StreamCommitPart, core, stream), topic.topic_id)
-            part.additions.append(PendingAddition(record, size_bytes, trim, create, done))
+            part.additions.append(PendingAddition(record, size_bytes, trim, recreate_stream, done))
             part.results.append(result_future)
             bundle.charge(size_bytes)
         else:
-            self.store(CheckedEntry(stream, record, trim, create), done)
+            self.store(CheckedEntry(stream, record, trim, recreate_stream), done)
         return result_future
 
     def try_prepare(
         self, key: bytes, fields: Sequence[bytes], trim: StreamTrim | None, *, may_create: bool
     ) -> CheckedEntry | None:
-        """Check an entry as `find` and `add` do, or return None if that would have to wait.
+        """Validate the entry of an XADD without waiting, and return it ready for `store`.
 
-        It would if this node does not know the stream, or if the topic validates schemas.
+        The checks are those of `find` and `add`. Return None if they would have to wait, because this node
+        does not know the stream or because the topic validates schemas.
         """
         view = self._core.view
-        if self._checked_offset != view.metadata_offset:
-            self._checked_offset = view.metadata_offset
+        if self._cache_metadata_offset != view.metadata_offset:
+            self._cache_metadata_offset = view.metadata_offset
             self._writable_streams.clear()
         if (stream := self._writable_streams.get(key)) is None:
             self.check_permission("send to", key)
@@ -255,11 +271,11 @@ class RedisStreams:
         return CheckedEntry(stream, record, trim, partial(self.create, key) if may_create else None)
 
     def store(self, entry: CheckedEntry, on_done: Callable[[AddResult], None]) -> None:
-        """Queue an entry, and later call `on_done` with its id or an error.
+        """Start appending an entry to its stream, and later call `on_done` with its id or an error.
 
-        `FlowControl.may_publish` must have been true since the entry arrived.
+        Call this only if `FlowControl.may_publish` was true at some time after the entry arrived.
         """
-        stream, record, trim, create = entry
+        stream, record, trim, recreate_stream = entry
         flow = self._flow
         user = self._guard.user
         destinations = self._core.destinations
@@ -276,7 +292,7 @@ class RedisStreams:
         flow.add_unstored_bytes(held_bytes)
         destinations.unstored_bytes.take(user, held_bytes)
         destinations.stream_writer(stream).add(
-            PendingAddition(record, size_bytes, trim, create, done)
+            PendingAddition(record, size_bytes, trim, recreate_stream, done)
         )
 
     def _check_and_audit_trim(self, stream: TopicStream, trim: StreamTrim) -> None:
@@ -301,12 +317,13 @@ def _checked_record(topic: str, config: TopicConfig, fields: Sequence[bytes]) ->
             f"the entry has {len(fields) // 2:,} fields, and the limit is {FIELDS_MAX:,}"
         )
         raise StreamlogError(Reason.INVALID_REQUEST, error_message)
-    limit = config.max_batch_bytes
-    size = sum(map(len, fields))
-    if size > limit or (size := (record := fields_to_record(fields)).ByteSize()) > limit:
-        error_message = (
-            f"the entry takes {size:,} bytes, but max.batch.bytes of topic {topic} is {limit:,}"
-        )
+    limit_bytes = config.max_batch_bytes
+    size_bytes = sum(map(len, fields))
+    if (
+        size_bytes > limit_bytes
+        or (size_bytes := (record := fields_to_record(fields)).ByteSize()) > limit_bytes
+    ):
+        error_message = f"the entry takes {size_bytes:,} bytes, but max.batch.bytes of topic {topic} is {limit_bytes:,}"
         raise StreamlogError(Reason.BATCH_TOO_LARGE, error_message)
     if config.is_compacted and not record.key:
         raise missing_key_error(topic, "an entry without the field 'key'")

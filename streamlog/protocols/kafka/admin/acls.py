@@ -46,11 +46,13 @@ class _AclBinding(NamedTuple):
 
 
 async def describe_acls(
-    parts: KafkaNodeServices, request: KafkaRequest[describe.DescribeAclsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[describe.DescribeAclsRequest]
 ) -> describe.DescribeAclsResponse:
     """Return the matching ACLs, grouped by resource."""
     matching_bindings = sorted(
-        binding for binding in _acls_by_binding(parts) if _matches_filter(request.body, binding)
+        binding
+        for binding in _acls_by_binding(node_services)
+        if _matches_filter(request.body, binding)
     )
     bindings_by_resource = group_by(
         matching_bindings,
@@ -92,10 +94,10 @@ def create_acls_error_response(
 
 
 async def delete_acls(
-    parts: KafkaNodeServices, request: KafkaRequest[delete.DeleteAclsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[delete.DeleteAclsRequest]
 ) -> delete.DeleteAclsResponse:
     """Delete the matching ACLs, and list each under the first filter that matches it."""
-    remaining_acls = _acls_by_binding(parts)
+    remaining_acls = _acls_by_binding(node_services)
     results = []
     native_request = AlterAccessRequest()
     for acl_filter in request.body.filters:
@@ -152,20 +154,20 @@ def _to_native_acl(creation: create.AclCreation) -> Acl:
             raise invalid_request_error(
                 f"the {field_name} is {value}, it must be one of {', '.join(names_by_value.values())}"
             )
-    kind = ResourceType(creation.resource_type)
+    acl_resource_type = ResourceType(creation.resource_type)
     name = creation.resource_name
     return Acl(
         creation.principal,
         Operation(creation.operation),
-        kind,
-        ANY if (kind, name) == (ResourceType.CLUSTER, CLUSTER_NAME) else name,
+        acl_resource_type,
+        ANY if (acl_resource_type, name) == (ResourceType.CLUSTER, CLUSTER_NAME) else name,
         prefixed=creation.resource_pattern_type == PREFIXED,
         deny=creation.permission_type == DENY,
     )
 
 
-def _acls_by_binding(parts: KafkaNodeServices) -> dict[_AclBinding, Acl]:
-    state = parts.cluster.view.state
+def _acls_by_binding(node_services: KafkaNodeServices) -> dict[_AclBinding, Acl]:
+    state = node_services.cluster.view.state
     assert state is not None
     return {
         _AclBinding(
@@ -186,15 +188,19 @@ def _matches_filter(
     acl_filter: describe.DescribeAclsRequest | delete.DeleteAclsFilter, acl: _AclBinding
 ) -> bool:
     name = acl_filter.resource_name_filter
-    pattern = acl_filter.pattern_type_filter
-    if pattern != MATCH or name is None:
-        is_named = name in (None, acl.name) and pattern in (FILTER_ANY, MATCH, acl.pattern_type)
+    pattern_type = acl_filter.pattern_type_filter
+    if pattern_type != MATCH or name is None:
+        is_name_match = name in (None, acl.name) and pattern_type in (
+            FILTER_ANY,
+            MATCH,
+            acl.pattern_type,
+        )
     elif acl.pattern_type == PREFIXED:
-        is_named = name.startswith(acl.name)
+        is_name_match = name.startswith(acl.name)
     else:
-        is_named = acl.name in (name, ANY)
+        is_name_match = acl.name in (name, ANY)
     return (
-        is_named
+        is_name_match
         and acl_filter.resource_type_filter in (FILTER_ANY, acl.resource_type)
         and acl_filter.principal_filter in (None, acl.principal)
         and acl_filter.host_filter in (None, acl.host)

@@ -72,62 +72,69 @@ from streamlog.protocols.kafka.messages.list_partition_reassignments import (
 from streamlog.protocols.kafka.messages.metadata import MetadataRequest
 
 
-def apis(parts: KafkaNodeServices, access: Access) -> list[AnyApi]:
-    log_limit = LogRateLimiter(lambda: parts.clock.monotonic_ms() / 1_000)
+def apis(node_services: KafkaNodeServices, access: Access) -> list[AnyApi]:
+    log_rate_limiter = LogRateLimiter(lambda: node_services.clock.monotonic_ms() / 1_000)
     return [
-        KafkaApi(MetadataRequest, partial(metadata.handle_metadata, parts, log_limit)),
-        KafkaApi(DescribeClusterRequest, partial(metadata.describe_cluster, parts)),
+        KafkaApi(
+            MetadataRequest, partial(metadata.handle_metadata, node_services, log_rate_limiter)
+        ),
+        KafkaApi(DescribeClusterRequest, partial(metadata.describe_cluster, node_services)),
         KafkaApi(
             DescribeTopicPartitionsRequest,
-            partial(topic_partitions.describe_topic_partitions, parts),
+            partial(topic_partitions.describe_topic_partitions, node_services),
             topic_partitions.error_response,
         ),
         KafkaApi(
             DescribeQuorumRequest,
-            partial(quorum.describe_quorum, parts),
+            partial(quorum.describe_quorum, node_services),
             top_level_error_builder(DescribeQuorumResponse),
         ),
         KafkaApi(
             ElectLeadersRequest,
-            elections.LeaderElectionHandler(parts, access).elect_leaders,
+            elections.LeaderElectionHandler(node_services, access).elect_leaders,
             elections.error_response,
         ),
-        KafkaApi(CreateTopicsRequest, partial(topics.create_topics, parts)),
-        KafkaApi(CreatePartitionsRequest, partial(topics.create_partitions, parts)),
-        KafkaApi(DeleteTopicsRequest, partial(topics.delete_topics, parts)),
-        KafkaApi(DeleteRecordsRequest, partial(topics.delete_records, parts)),
-        KafkaApi(DescribeConfigsRequest, partial(configs.describe_configs, parts)),
-        KafkaApi(AlterConfigsRequest, partial(configs.alter_configs, parts)),
-        KafkaApi(IncrementalAlterConfigsRequest, partial(configs.incremental_alter_configs, parts)),
+        KafkaApi(CreateTopicsRequest, partial(topics.create_topics, node_services)),
+        KafkaApi(CreatePartitionsRequest, partial(topics.create_partitions, node_services)),
+        KafkaApi(DeleteTopicsRequest, partial(topics.delete_topics, node_services)),
+        KafkaApi(DeleteRecordsRequest, partial(topics.delete_records, node_services)),
+        KafkaApi(DescribeConfigsRequest, partial(configs.describe_configs, node_services)),
+        KafkaApi(AlterConfigsRequest, partial(configs.alter_configs, node_services)),
+        KafkaApi(
+            IncrementalAlterConfigsRequest,
+            partial(configs.incremental_alter_configs, node_services),
+        ),
         KafkaApi(DescribeLogDirsRequest, replicas.describe_log_dirs),
         KafkaApi(
             ListPartitionReassignmentsRequest,
-            partial(replicas.list_reassignments, parts),
+            partial(replicas.list_reassignments, node_services),
             top_level_error_builder(ListPartitionReassignmentsResponse),
         ),
         KafkaApi(
             AlterPartitionReassignmentsRequest,
-            partial(replicas.alter_reassignments, parts),
+            partial(replicas.alter_reassignments, node_services),
             top_level_error_builder(AlterPartitionReassignmentsResponse),
         ),
         KafkaApi(
             DescribeAclsRequest,
-            partial(acls.describe_acls, parts),
+            partial(acls.describe_acls, node_services),
             top_level_error_builder(DescribeAclsResponse),
         ),
         KafkaApi(CreateAclsRequest, acls.create_acls, acls.create_acls_error_response),
         KafkaApi(
-            DeleteAclsRequest, partial(acls.delete_acls, parts), acls.delete_acls_error_response
+            DeleteAclsRequest,
+            partial(acls.delete_acls, node_services),
+            acls.delete_acls_error_response,
         ),
         KafkaApi(
             DescribeUserScramCredentialsRequest,
-            partial(users.describe_credentials, parts),
+            partial(users.describe_credentials, node_services),
             top_level_error_builder(DescribeUserScramCredentialsResponse),
         ),
         KafkaApi(AlterUserScramCredentialsRequest, users.alter_credentials),
         KafkaApi(
             DescribeClientQuotasRequest,
-            partial(users.describe_quotas, parts),
+            partial(users.describe_quotas, node_services),
             top_level_error_builder(DescribeClientQuotasResponse),
         ),
     ]

@@ -52,7 +52,7 @@ _NAME_SUFFIXES_BY_TYPE: Final = {
     7: (".policy", ".throttled.replicas"),  # List.
 }
 """Kafka's value types, each with the suffixes of the setting names that have that type."""
-_NODE_KEYS: Final = {
+_NODE_SETTING_BY_KAFKA_NAME: Final = {
     "auto.create.topics.enable": "auto.create.topics",
     "broker.id": "node.id",
     "broker.rack": "rack",
@@ -64,7 +64,7 @@ _NODE_KEYS: Final = {
     "offsets.topic.replication.factor": "groups.replication.factor",
     "socket.request.max.bytes": "message.bytes",
 }
-_TOPIC_DEFAULTS: Final = {
+_TOPIC_SETTING_BY_BROKER_CONFIG: Final = {
     "log.cleanup.policy": CLEANUP_POLICY,
     "log.retention.bytes": "retention.bytes",
     "log.retention.ms": "retention.ms",
@@ -106,10 +106,12 @@ def is_refusal_by_older_release(error: StreamlogError) -> bool:
 
 def _node_configs(config: NodeConfig) -> list[Config]:
     configs = [
-        _config_entry(name, TopicConfig().value_text(key), _SOURCE_DEFAULT, read_only=True)
-        for name, key in _TOPIC_DEFAULTS.items()
+        _config_entry(
+            kafka_name, TopicConfig().value_text(native_key), _SOURCE_DEFAULT, read_only=True
+        )
+        for kafka_name, native_key in _TOPIC_SETTING_BY_BROKER_CONFIG.items()
     ]
-    for name, key in _NODE_KEYS.items():
+    for name, key in _NODE_SETTING_BY_KAFKA_NAME.items():
         setting = NODE_SETTINGS[key]
         value = getattr(config, field_name_of(key))
         source = _SOURCE_DEFAULT if value == setting.default else _SOURCE_BROKER
@@ -118,16 +120,26 @@ def _node_configs(config: NodeConfig) -> list[Config]:
 
 
 def _config_entry(name: str, value: str, source: int, *, read_only: bool = False) -> Config:
-    kind = next(
-        (kind for kind, ends in _NAME_SUFFIXES_BY_TYPE.items() if name.endswith(ends)), _TYPE_LONG
+    config_type = next(
+        (
+            kind
+            for kind, name_suffixes in _NAME_SUFFIXES_BY_TYPE.items()
+            if name.endswith(name_suffixes)
+        ),
+        _TYPE_LONG,
     )
     return Config(
-        name, value, read_only, source, config_type=kind, is_default=source == _SOURCE_DEFAULT
+        name,
+        value,
+        read_only,
+        source,
+        config_type=config_type,
+        is_default=source == _SOURCE_DEFAULT,
     )
 
 
 async def describe_configs(
-    parts: KafkaNodeServices, request: KafkaRequest[describe.DescribeConfigsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[describe.DescribeConfigsRequest]
 ) -> describe.DescribeConfigsResponse:
     """Describe the settings of topics and of this node.
 
@@ -141,13 +153,13 @@ async def describe_configs(
         async with capture_error_in(result):
             if resource_type == TOPIC:
                 check_topic_name(name)
-                topic = find_topic(parts, request.call, name)
+                topic = find_topic(node_services, request.call, name)
                 configs = topic_configs(dict(topic.overrides), len(topic.partitions[0].replicas))
             else:
                 await _check_broker_resource(
-                    request, resource_type, name, [parts.settings.current.node_id]
+                    request, resource_type, name, [node_services.settings.current.node_id]
                 )
-                configs = _node_configs(parts.settings.current) if name else []
+                configs = _node_configs(node_services.settings.current) if name else []
             requested_keys = resource.configuration_keys
             result.configs = [
                 config for config in configs if not requested_keys or config.name in requested_keys
@@ -161,7 +173,7 @@ async def describe_configs(
 
 
 async def alter_configs(
-    parts: KafkaNodeServices, request: KafkaRequest[whole.AlterConfigsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[whole.AlterConfigsRequest]
 ) -> whole.AlterConfigsResponse:
     """Replace each resource's settings. Settings that are not named return to their defaults."""
     results = []
@@ -179,26 +191,33 @@ async def alter_configs(
             changes += [
                 incremental.AlterableConfig(setting_name, DELETE) for setting_name in omitted_names
             ]
-            await _alter_resource(parts, request, resource_type, name, changes)
+            await _alter_resource(node_services, request, resource_type, name, changes)
     return whole.AlterConfigsResponse(responses=results)
 
 
 async def incremental_alter_configs(
-    parts: KafkaNodeServices, request: KafkaRequest[incremental.IncrementalAlterConfigsRequest]
+    node_services: KafkaNodeServices,
+    request: KafkaRequest[incremental.IncrementalAlterConfigsRequest],
 ) -> incremental.IncrementalAlterConfigsResponse:
     """Answer IncrementalAlterConfigs. The changes to one topic are applied together or not at all."""
     results = []
-    for (kind, name), entries in group_by(request.body.resources, _resource_key).items():
-        results.append(result := incremental.AlterConfigsResourceResponse(0, None, kind, name))
+    for (resource_type, name), entries in group_by(request.body.resources, _resource_key).items():
+        results.append(
+            result := incremental.AlterConfigsResourceResponse(0, None, resource_type, name)
+        )
         async with capture_error_in(result):
             await _alter_resource(
-                parts, request, kind, name, require_single_entry(name, entries).configs
+                node_services,
+                request,
+                resource_type,
+                name,
+                require_single_entry(name, entries).configs,
             )
     return incremental.IncrementalAlterConfigsResponse(responses=results)
 
 
 async def _alter_resource(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[Any],
     resource_type: int,
     name: str,
@@ -206,7 +225,10 @@ async def _alter_resource(
 ) -> None:
     if resource_type != TOPIC:
         await _check_broker_resource(
-            request, resource_type, name, [node.node_id for node in parts.cluster.view.nodes()]
+            request,
+            resource_type,
+            name,
+            [node.node_id for node in node_services.cluster.view.nodes()],
         )
         # After each reassignment Kafka's tool deletes throttles, whether there are any or not.
         for change in changes:
@@ -214,12 +236,12 @@ async def _alter_resource(
                 hint = "change a node's settings in its file, and send it SIGHUP"
                 raise invalid_value_error(change.name[:255], change.value and "…", hint)
         return
-    topic = find_topic(parts, request.call, name)
+    topic = find_topic(node_services, request.call, name)
     replication_factor = len(topic.partitions[0].replicas)
     kafka_values = values_set_by_kafka_clients(topic.overrides, topic.config, replication_factor)
-    policy = kafka_values.get(CLEANUP_POLICY, topic.config.cleanup_policy)
-    values, deleted_names = _split_sets_and_deletes(changes, policy)
-    native_overrides = overrides_from_kafka_settings(values, replication_factor)
+    cleanup_policy = kafka_values.get(CLEANUP_POLICY, topic.config.cleanup_policy)
+    new_values_by_name, deleted_names = _split_sets_and_deletes(changes, cleanup_policy)
+    native_overrides = overrides_from_kafka_settings(new_values_by_name, replication_factor)
     stored_overrides = dict(topic.overrides)
     # A setting of Kafka 3.x shares its native keys with two others, which may be declared themselves.
     kept_keys = {
@@ -239,7 +261,7 @@ async def _alter_resource(
         validate_only=request.body.validate_only,
     )
     full_request = pb.AlterTopicRequest(
-        set=kafka_prefixed_overrides(values),
+        set=kafka_prefixed_overrides(new_values_by_name),
         unset=[DECLARED_KEY_PREFIX + kafka_name for kafka_name in deleted_names],
     )
     full_request.MergeFrom(native_only_request)
@@ -252,38 +274,42 @@ async def _alter_resource(
 
 
 def _split_sets_and_deletes(
-    changes: Sequence[incremental.AlterableConfig], policy: str
+    changes: Sequence[incremental.AlterableConfig], cleanup_policy: str
 ) -> tuple[dict[str, str], list[str]]:
     """Split config changes into the values to set and the names of the settings to delete.
 
-    `policy` is the topic's current `cleanup.policy`, the only setting that allows APPEND and SUBTRACT.
+    `cleanup_policy` is the topic's current `cleanup.policy`, the only setting that allows APPEND and SUBTRACT.
     """
-    values = {}
+    new_values_by_name = {}
     deleted_names = []
-    for setting, entries in group_by(changes, lambda config_change: config_change.name).items():
-        native_keys_for_kafka_setting(setting)  # Raises for an unknown name.
-        change = require_single_entry(setting, entries)
+    for setting_name, entries in group_by(
+        changes, lambda config_change: config_change.name
+    ).items():
+        native_keys_for_kafka_setting(setting_name)  # Raises for an unknown name.
+        change = require_single_entry(setting_name, entries)
         operation = change.config_operation
         if operation == DELETE:
-            deleted_names.append(setting)
+            deleted_names.append(setting_name)
         elif change.value is None:
-            raise invalid_request_error(f"{setting} has no value: give one, or delete the setting")
+            raise invalid_request_error(
+                f"{setting_name} has no value: give one, or delete the setting"
+            )
         elif operation == SET:
-            values[setting] = change.value
-        elif (operation, setting) == (APPEND, CLEANUP_POLICY):
-            values[setting] = f"{policy},{change.value}"
-        elif (operation, setting) == (SUBTRACT, CLEANUP_POLICY):
+            new_values_by_name[setting_name] = change.value
+        elif (operation, setting_name) == (APPEND, CLEANUP_POLICY):
+            new_values_by_name[setting_name] = f"{cleanup_policy},{change.value}"
+        elif (operation, setting_name) == (SUBTRACT, CLEANUP_POLICY):
             removed_policies = split_cleanup_policy(change.value)
-            values[setting] = ",".join(
+            new_values_by_name[setting_name] = ",".join(
                 policy_name
-                for policy_name in split_cleanup_policy(policy)
+                for policy_name in split_cleanup_policy(cleanup_policy)
                 if policy_name not in removed_policies
             )
         else:
             raise invalid_value_error(
-                setting, change.value, f"use SET or DELETE, not operation {operation}"
+                setting_name, change.value, f"use SET or DELETE, not operation {operation}"
             )
-    return values, deleted_names
+    return new_values_by_name, deleted_names
 
 
 def _resource_key(entry: Any) -> tuple[int, str]:
@@ -291,16 +317,16 @@ def _resource_key(entry: Any) -> tuple[int, str]:
 
 
 async def _check_broker_resource(
-    request: KafkaRequest[Any], kind: int, name: str, ids: Sequence[int]
+    request: KafkaRequest[Any], resource_type: int, name: str, broker_ids: Sequence[int]
 ) -> None:
     """Check that the resource is a broker with one of these ids, and that the user may describe it."""
-    if kind != BROKER:
+    if resource_type != BROKER:
         raise invalid_request_error(
-            f"resource type {kind} has no settings: only topics and brokers do"
+            f"resource type {resource_type} has no settings: only topics and brokers do"
         )
-    if name not in ("", *map(str, ids)):
+    if name not in ("", *map(str, broker_ids)):
         raise invalid_request_error(
-            f"the broker is {name[:255]!r}, at this node it must be one of {ids}"
+            f"the broker is {name[:255]!r}, at this node it must be one of {broker_ids}"
         )
     await request.call_native(
         "DescribeCluster", pb.DescribeClusterRequest(), pb.DescribeClusterResponse

@@ -15,7 +15,7 @@ from google.protobuf.empty_pb2 import Empty
 from replication.intervals import gather_bounded
 from streamlog.access.access import Access
 from streamlog.access.permit import UserPermit
-from streamlog.cluster.leadership import ROUTINE_TRANSFERS_MAX
+from streamlog.cluster.leadership import NON_URGENT_TRANSFERS_MAX
 from streamlog.cluster.metadata.state import Partition
 from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
@@ -144,7 +144,7 @@ class LeaderElectionHandler:
                         partial(self._elect_preferred_leader, partition, result)
                         for _, partition, result in due_elections
                     ]
-                    await gather_bounded(elections, ROUTINE_TRANSFERS_MAX)
+                    await gather_bounded(elections, NON_URGENT_TRANSFERS_MAX)
         finally:
             audited_request = MovePartitionsRequest()
             for name, partition, _ in due_elections:
@@ -152,12 +152,14 @@ class LeaderElectionHandler:
                 audited_request.assignments.add(
                     topic=name, partition=partition.number, node_ids=nodes
                 )
-            codes = (
+            error_code_names = (
                 ErrorCode(partition_result.error_code).name
                 for _, _, partition_result in due_elections
                 if partition_result.error_code
             )
-            self._access.audit.record_change(request.call, audited_request, next(codes, "OK"))
+            self._access.audit.record_change(
+                request.call, audited_request, next(error_code_names, "OK")
+            )
 
     async def _elect_preferred_leader(self, partition: Partition, result: PartitionResult) -> None:
         await asyncio.sleep(0)

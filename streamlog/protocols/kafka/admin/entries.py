@@ -1,4 +1,7 @@
-"""Helpers for requests whose entries run in sequence and fail independently."""
+"""Helpers for Kafka admin requests that list several items, such as topics or users.
+
+The items (entries) are handled in sequence, and each succeeds or fails independently.
+"""
 
 from __future__ import annotations
 
@@ -36,29 +39,29 @@ def with_error(result: ResultT, error: StreamlogError) -> ResultT:
 
 
 def top_level_error_builder(
-    response: Callable[[], ResultT],
+    response_class: Callable[[], ResultT],
 ) -> Callable[[Any, StreamlogError], ResultT]:
     """Return a function that builds a response of this class with only its top-level error set.
 
     The function is meant for `KafkaApi.error_response`.
     """
-    return lambda _, error: with_error(response(), error)
+    return lambda _, error: with_error(response_class(), error)
 
 
 @asynccontextmanager
 async def capture_error_in(
-    result: ResultWithError, if_invalid: ErrorCode = ErrorCode.INVALID_REQUEST
+    result: ResultWithError, invalid_request_code: ErrorCode = ErrorCode.INVALID_REQUEST
 ) -> AsyncIterator[None]:
     """Catch a StreamlogError from the `with` block, and store it as the result's Kafka error.
 
-    `if_invalid` replaces the code INVALID_REQUEST. Other tasks get to run before the block starts.
+    `invalid_request_code` replaces the code INVALID_REQUEST. Other tasks get to run before the block starts.
     """
     await asyncio.sleep(0)
     try:
         yield
     except StreamlogError as error:
         if with_error(result, error).error_code == ErrorCode.INVALID_REQUEST:
-            result.error_code = if_invalid
+            result.error_code = invalid_request_code
 
 
 def group_by(entries: Iterable[EntryT], key: Callable[[EntryT], KeyT]) -> dict[KeyT, list[EntryT]]:

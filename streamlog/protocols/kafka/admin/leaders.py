@@ -23,30 +23,30 @@ POLL_S: Final = 0.01
 
 
 async def await_elections(
-    parts: KafkaNodeServices, topics: Iterable[Topic], wait_ms: float
+    node_services: KafkaNodeServices, topics: Iterable[Topic], wait_ms: float
 ) -> None:
     """Wait at most `wait_ms` until every partition of these topics has a leader.
 
     Partitions with too few live replicas to elect a leader are not waited for.
     """
-    host = parts.raft
-    node_id = parts.settings.current.node_id
-    live_node_ids = host.live_nodes()
+    group_host = node_services.raft
+    node_id = node_services.settings.current.node_id
+    live_node_ids = group_host.live_nodes()
     with suppress(TimeoutError):
         async with asyncio.timeout(wait_ms / 1_000):
             partitions = (partition for topic in topics for partition in topic.partitions)
             for count, partition in enumerate(partitions, start=1):
-                while not known_leader(host, node_id, partition.group_id, live_node_ids):
-                    if not _has_live_majority(parts, partition):
+                while not known_leader(group_host, node_id, partition.group_id, live_node_ids):
+                    if not _has_live_majority(node_services, partition):
                         break
                     await asyncio.sleep(POLL_S)
-                    live_node_ids = host.live_nodes()
+                    live_node_ids = group_host.live_nodes()
                 if count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
 
 def is_electing_first_leaders(
-    parts: KafkaNodeServices, topic: Topic, leaderless_partitions: list[Partition]
+    node_services: KafkaNodeServices, topic: Topic, leaderless_partitions: list[Partition]
 ) -> bool:
     """Return whether a partition of a new topic is still electing its first leader.
 
@@ -54,29 +54,30 @@ def is_electing_first_leaders(
     its leader or is offline gets its own error instead, as in Kafka. The reason is that an error for the
     whole topic makes clients stop using its other partitions, and makes consumer groups rebalance.
     """
-    has_grown = topic.routing_epoch > 1
-    return not has_grown and any(
-        _has_never_had_leader(parts, partition) and _has_live_majority(parts, partition)
+    has_added_partitions = topic.routing_epoch > 1
+    return not has_added_partitions and any(
+        _has_never_had_leader(node_services, partition)
+        and _has_live_majority(node_services, partition)
         for partition in leaderless_partitions
     )
 
 
-def _has_never_had_leader(parts: KafkaNodeServices, partition: Partition) -> bool:
+def _has_never_had_leader(node_services: KafkaNodeServices, partition: Partition) -> bool:
     """Return whether a partition is known to have had no leader since its creation.
 
     Leaders are remembered only in memory, so this is False for a partition that was created before this
     node started. A local log with any entry also means False, because every new leader appends one.
     """
-    if not parts.cluster.is_partition_new_since_start(partition):
+    if not node_services.cluster.is_partition_new_since_start(partition):
         return False
-    replica = parts.raft.groups.get(partition.group_id)
+    replica = node_services.raft.groups.get(partition.group_id)
     is_empty = replica is None or replica.log.end.end == 0
-    return is_empty and parts.raft.leader_of(partition.group_id) is None
+    return is_empty and node_services.raft.leader_of(partition.group_id) is None
 
 
-def _has_live_majority(parts: KafkaNodeServices, partition: Partition) -> bool:
+def _has_live_majority(node_services: KafkaNodeServices, partition: Partition) -> bool:
     """Return whether the partition exists and has a majority of its replicas on live nodes."""
-    if parts.cluster.view.topic_by_id(partition.topic_id) is None:
+    if node_services.cluster.view.topic_by_id(partition.topic_id) is None:
         return False
-    live_node_ids = parts.raft.live_nodes()
+    live_node_ids = node_services.raft.live_nodes()
     return 2 * sum(node in live_node_ids for node in partition.node_ids) > len(partition.replicas)

@@ -67,13 +67,13 @@ class BrokerEndpoint(NamedTuple):
 
 
 def list_brokers(
-    parts: KafkaNodeServices, listener: str, *, with_dead: bool = False
+    node_services: KafkaNodeServices, listener: str, *, with_dead: bool = False
 ) -> list[BrokerEndpoint]:
     """Return the nodes that have this listener. Without `with_dead`, only live ones are included."""
-    live_node_ids = parts.raft.live_nodes()
+    live_node_ids = node_services.raft.live_nodes()
     return [
         BrokerEndpoint(node.node_id, host_of(address), port_of(address), node.rack or None)
-        for node in parts.cluster.view.nodes()
+        for node in node_services.cluster.view.nodes()
         if (with_dead or node.node_id in live_node_ids)
         and (address := dict(node.listeners).get(listener))
     ]
@@ -123,19 +123,21 @@ def topics_visible_to_user(view: ClusterView, permit: Permit) -> list[Topic]:
 
 
 async def handle_metadata(
-    parts: KafkaNodeServices, log_limit: LogRateLimiter, request: KafkaRequest[MetadataRequest]
+    node_services: KafkaNodeServices,
+    log_rate_limiter: LogRateLimiter,
+    request: KafkaRequest[MetadataRequest],
 ) -> MetadataResponse:
     """Answer a Metadata request with the brokers and the requested topics, each listed only once."""
-    topics_or_errors = await _TopicLookup(parts, log_limit, request).find_topics()
+    topics_or_errors = await _TopicLookup(node_services, log_rate_limiter, request).find_topics()
     topics = (topic for topic in topics_or_errors if isinstance(topic, Topic))
-    await await_elections(parts, topics, ELECTION_WAIT_MS)
-    view = parts.cluster.view
+    await await_elections(node_services, topics, ELECTION_WAIT_MS)
+    view = node_services.cluster.view
     call = request.call
-    describer = PartitionDescriber(parts, request.call.listener)
+    describer = PartitionDescriber(node_services, request.call.listener)
     response = MetadataResponse(
         brokers=[MetadataResponseBroker(*broker) for broker in describer.brokers],
         cluster_id=cluster_id_text(view.cluster_id),
-        controller_id=parts.settings.current.node_id,
+        controller_id=node_services.settings.current.node_id,
         topics=[
             await describer.describe_topic(topic_or_error, request)
             if isinstance(topic_or_error, Topic)
@@ -188,24 +190,26 @@ class _TopicLookup:
             if isinstance(name_or_uuid, bytes):
                 # After a null name, Java's consumer (4.1) never asks for metadata again.
                 name = "" if self._request.client_software == "apache-kafka-java" else None
-                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, name, name_or_uuid)
+                error_entry = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_ID, name, name_or_uuid)
                 if topic := topic_by_uuid(self._view, name_or_uuid):
                     permit.require(topic.name)
             else:
-                refusal = MetadataResponseTopic(ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name_or_uuid)
+                error_entry = MetadataResponseTopic(
+                    ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, name_or_uuid
+                )
                 permit.require(name_or_uuid)
                 check_topic_name(name_or_uuid)
                 is_missing = not (self._view.topic(name_or_uuid) or is_internal(name_or_uuid))
                 if is_missing and self._request.body.allow_auto_topic_creation:
                     if self._may_auto_create:
-                        refusal.error_code = ErrorCode.LEADER_NOT_AVAILABLE
+                        error_entry.error_code = ErrorCode.LEADER_NOT_AVAILABLE
                         await self._auto_create_topic(name_or_uuid)
                     else:
                         self._log_topic_not_created(name_or_uuid)
                 topic = self._view.topic(name_or_uuid)
         except StreamlogError as error:
-            topic, refusal.error_code = None, kafka_error_code(error)
-        return topic or refusal
+            topic, error_entry.error_code = None, kafka_error_code(error)
+        return topic or error_entry
 
     def _log_topic_not_created(self, name: str) -> None:
         """Log that a missing topic was not auto-created, with a hint for the operator.
@@ -254,31 +258,31 @@ class PartitionDescriber:
 
         A new topic that is electing its first leaders gets LEADER_NOT_AVAILABLE and no partitions.
         """
-        host = self._node_services.raft
+        group_host = self._node_services.raft
         node_id = self._node_services.settings.current.node_id
-        leaders = []
-        leaderless = []
+        partitions_with_leader_ids = []
+        leaderless_partitions = []
         for partition in topic.partitions:
             await self._yield_to_event_loop_if_due()
-            leader = known_leader(host, node_id, partition.group_id, self._live_nodes)
+            leader = known_leader(group_host, node_id, partition.group_id, self._live_nodes)
             if leader is None:
-                leaderless.append(partition)
+                leaderless_partitions.append(partition)
             leader_id = leader.node_id if leader and leader.node_id in self._reachable_nodes else -1
-            leaders.append((partition, leader_id))
-        if is_electing_first_leaders(self._node_services, topic, leaderless):
+            partitions_with_leader_ids.append((partition, leader_id))
+        if is_electing_first_leaders(self._node_services, topic, leaderless_partitions):
             return ErrorCode.LEADER_NOT_AVAILABLE, []
-        return ErrorCode.NONE, leaders
+        return ErrorCode.NONE, partitions_with_leader_ids
 
     async def describe_topic(
         self, topic: Topic, request: KafkaRequest[MetadataRequest]
     ) -> MetadataResponseTopic:
         """Return the topic's part of a Metadata answer."""
-        view, (error_code, leaders) = (
+        view, (error_code, partitions_with_leader_ids) = (
             self._node_services.cluster.view,
             await self.find_leaders(topic),
         )
         encoded_partitions: list[Any] = []
-        for partition, leader_id in leaders:
+        for partition, leader_id in partitions_with_leader_ids:
             await self._yield_to_event_loop_if_due()
             encoded_partitions.append(self._encode_partition(partition, leader_id, request.version))
         uuid = kafka_topic_uuid(view, topic.topic_id)

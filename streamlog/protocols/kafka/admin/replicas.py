@@ -21,7 +21,10 @@ from streamlog.protocols.kafka.messages import list_partition_reassignments as m
 from streamlog.v1 import admin_service_pb2 as pb
 
 LOG_DIR: Final = "/data"
-"""A placeholder for the data directory, whose path node code does not know."""
+"""The log directory that DescribeLogDirs reports to Kafka clients.
+
+It is a placeholder, because this code does not know the real path of the data directory.
+"""
 
 
 def assigned_and_leaving_nodes(partition: Partition) -> list[NodeId]:
@@ -69,7 +72,9 @@ async def describe_log_dirs(
     except StreamlogError as error:
         return dirs.DescribeLogDirsResponse(error_code=kafka_error_code(error))
     requested_partitions = {
-        (topic.topic, number) for topic in requested_topics or () for number in topic.partitions
+        (topic.topic, partition_number)
+        for topic in requested_topics or ()
+        for partition_number in topic.partitions
     }
     matching_replicas = (
         replica
@@ -81,37 +86,39 @@ async def describe_log_dirs(
             name,
             [
                 dirs.DescribeLogDirsPartition(replica.partition, replica.size_bytes)
-                for replica in group
+                for replica in topic_replicas
             ],
         )
-        for name, group in group_by(matching_replicas, lambda replica: replica.topic).items()
+        for name, topic_replicas in group_by(
+            matching_replicas, lambda replica: replica.topic
+        ).items()
     ]
     result = dirs.DescribeLogDirsResult(0, LOG_DIR, topics, usable_bytes=response.disk_free_bytes)
     return dirs.DescribeLogDirsResponse(results=[result])
 
 
 async def list_reassignments(
-    parts: KafkaNodeServices, request: KafkaRequest[moves.ListPartitionReassignmentsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[moves.ListPartitionReassignmentsRequest]
 ) -> moves.ListPartitionReassignmentsResponse:
     """List the partition reassignments in progress, including those not started by a Kafka client."""
-    state = parts.cluster.view.state
+    state = node_services.cluster.view.state
     requested_topics = request.body.topics
     assert state is not None
     requested_partitions = {
-        (topic.name, number)
+        (topic.name, partition_number)
         for topic in requested_topics or ()
-        for number in topic.partition_indexes
+        for partition_number in topic.partition_indexes
     }
     partitions_by_topic = group_by(
         state.moving.values(), lambda partition: state.topics[partition.topic_id].name
     )
     topics = [
         moves.OngoingTopicReassignment(name, reassignments)
-        for name, group in partitions_by_topic.items()
+        for name, moving_partitions in partitions_by_topic.items()
         if (
             reassignments := [
                 _describe_reassignment(partition)
-                for partition in group
+                for partition in moving_partitions
                 if requested_topics is None or (name, partition.number) in requested_partitions
             ]
         )
@@ -127,7 +134,7 @@ def _describe_reassignment(partition: Partition) -> moves.OngoingPartitionReassi
 
 
 async def alter_reassignments(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[alter.AlterPartitionReassignmentsRequest],
 ) -> alter.AlterPartitionReassignmentsResponse:
     """Start the requested partition reassignments, and respond once the new assignments are committed.
@@ -148,7 +155,7 @@ async def alter_reassignments(
                     topic.name, partition.partition_index, partition.replicas
                 )
                 if not request.body.allow_replication_factor_change:
-                    _check_same_replication_factor(parts, assignment)
+                    _check_same_replication_factor(node_services, assignment)
                 native_request = pb.MovePartitionsRequest(assignments=[assignment])
                 await request.call_native(
                     "MovePartitions", native_request, pb.MovePartitionsResponse
@@ -161,11 +168,13 @@ async def alter_reassignments(
 
 
 def _check_same_replication_factor(
-    parts: KafkaNodeServices, assignment: pb.PartitionAssignment
+    node_services: KafkaNodeServices, assignment: pb.PartitionAssignment
 ) -> None:
-    topic = parts.cluster.view.topic(assignment.topic)
+    topic = node_services.cluster.view.topic(assignment.topic)
     partition = (
-        parts.cluster.view.partition(topic.topic_id, assignment.partition) if topic else None
+        node_services.cluster.view.partition(topic.topic_id, assignment.partition)
+        if topic
+        else None
     )
     if partition and len(assignment.node_ids) != len(partition.replicas):
         raise StreamlogError(

@@ -28,19 +28,19 @@ from streamlog.protocols.kafka.records.leaders import find_topic
 from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid
 
 PARTITIONS_MAX: Final = 2_000
-"""The largest page, as in Kafka."""
+"""The most partitions in one DescribeTopicPartitions response, as in Kafka."""
 
 _Request = KafkaRequest[DescribeTopicPartitionsRequest]
 _DescribedTopic = DescribeTopicPartitionsResponseTopic
 
 
 async def describe_topic_partitions(
-    parts: KafkaNodeServices, request: _Request
+    node_services: KafkaNodeServices, request: _Request
 ) -> DescribeTopicPartitionsResponse:
     """Return one page of topics and partitions, sorted by name. An empty topic list means all topics."""
     body = request.body
     call = request.call
-    view = parts.cluster.view
+    view = node_services.cluster.view
     names = {
         listed_topic.name
         for listed_topic in body.topics or topics_visible_to_user(view, call.permit)
@@ -54,39 +54,43 @@ async def describe_topic_partitions(
         )
     remaining_count = max(1, min(body.response_partition_limit, PARTITIONS_MAX))
     response = DescribeTopicPartitionsResponse(topics=(described_topics := list[_DescribedTopic]()))
-    pages: list[Topic] = []
+    topic_pages: list[Topic] = []
     for name in sorted(topic_name for topic_name in names if topic_name >= cursor.topic_name):
         await asyncio.sleep(0)
         try:
             call.permit.require(name)
             check_topic_name(name)
-            topic = find_topic(parts, call, name)
+            topic = find_topic(node_services, call, name)
         except StreamlogError as error:
             described_topics.append(_DescribedTopic(kafka_error_code(error), name))
             continue
         first_partition = cursor.partition_index if name == cursor.topic_name else 0
-        page = topic.partitions[first_partition : first_partition + remaining_count]
+        page_partitions = topic.partitions[first_partition : first_partition + remaining_count]
         if remaining_count:
-            pages.append(replace(topic, partitions=page))
-        remaining_count -= len(page)
-        if first_partition + len(page) < len(topic.partitions):
-            response.next_cursor = Cursor(name, first_partition + len(page))
+            topic_pages.append(replace(topic, partitions=page_partitions))
+        remaining_count -= len(page_partitions)
+        if first_partition + len(page_partitions) < len(topic.partitions):
+            response.next_cursor = Cursor(name, first_partition + len(page_partitions))
             break
-    await await_elections(parts, pages, ELECTION_WAIT_MS)
-    describer = PartitionDescriber(parts, request.call.listener)
+    await await_elections(node_services, topic_pages, ELECTION_WAIT_MS)
+    describer = PartitionDescriber(node_services, request.call.listener)
     described_topics += [
-        await _describe_topic_page(parts, request, describer, topic_page) for topic_page in pages
+        await _describe_topic_page(node_services, request, describer, topic_page)
+        for topic_page in topic_pages
     ]
     return response
 
 
 async def _describe_topic_page(
-    parts: KafkaNodeServices, request: _Request, describer: PartitionDescriber, page: Topic
+    node_services: KafkaNodeServices,
+    request: _Request,
+    describer: PartitionDescriber,
+    topic_page: Topic,
 ) -> _DescribedTopic:
-    view = parts.cluster.view
+    view = node_services.cluster.view
     partitions = []
-    error_code, leaders = await describer.find_leaders(page)
-    for partition, leader_id in leaders:
+    error_code, partitions_with_leader_ids = await describer.find_leaders(topic_page)
+    for partition, leader_id in partitions_with_leader_ids:
         description = describer.describe_partition(partition, leader_id)
         partitions.append(
             DescribeTopicPartitionsResponsePartition(
@@ -99,10 +103,10 @@ async def _describe_topic_page(
                 offline_replicas=description.offline_replicas,
             )
         )
-    operation_bits = authorized_operations(view, request.call, ResourceType.TOPIC, page.name)
-    uuid = kafka_topic_uuid(view, page.topic_id)
+    operation_bits = authorized_operations(view, request.call, ResourceType.TOPIC, topic_page.name)
+    uuid = kafka_topic_uuid(view, topic_page.topic_id)
     return _DescribedTopic(
-        error_code, page.name, uuid, is_internal(page.name), partitions, operation_bits
+        error_code, topic_page.name, uuid, is_internal(topic_page.name), partitions, operation_bits
     )
 
 

@@ -46,7 +46,7 @@ FIRST_ELECTION_WAIT_MS_MAX: Final = 10_000
 
 
 async def create_topics(
-    parts: KafkaNodeServices, request: KafkaRequest[create.CreateTopicsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[create.CreateTopicsRequest]
 ) -> create.CreateTopicsResponse:
     """Answer CreateTopics with each new topic's partition count, replication factor and settings."""
     results = []
@@ -54,7 +54,7 @@ async def create_topics(
         results.append(result := create.CreatableTopicResult(name))
         async with capture_error_in(result):
             requested_topic = require_single_entry(name, entries)
-            native_request = _to_native_create_request(parts, requested_topic)
+            native_request = _to_native_create_request(node_services, requested_topic)
             native_request.validate_only = request.body.validate_only
             async with capture_error_in(
                 result, _code_for_invalid_request(requested_topic.assignments)
@@ -69,7 +69,7 @@ async def create_topics(
                     )
                 topic = await _create_topic(request, native_request)
                 if not native_request.validate_only:
-                    result.topic_id = kafka_topic_uuid(parts.cluster.view, topic.topic_id)
+                    result.topic_id = kafka_topic_uuid(node_services.cluster.view, topic.topic_id)
                 result.num_partitions = len(topic.partitions)
                 result.replication_factor = replication_factor = native_request.replication_factor
                 result.configs = [
@@ -79,30 +79,32 @@ async def create_topics(
                     for config in topic_configs(native_request.config, replication_factor)
                 ]
     created_names = [topic_result.name for topic_result in results if not topic_result.error_code]
-    await _wait_for_leaders_and_metadata(parts, created_names, request.body.timeout_ms)
+    await _wait_for_leaders_and_metadata(node_services, created_names, request.body.timeout_ms)
     return create.CreateTopicsResponse(topics=results)
 
 
 async def _create_topic(
-    request: KafkaRequest[create.CreateTopicsRequest], call: pb.CreateTopicRequest
+    request: KafkaRequest[create.CreateTopicsRequest], native_request: pb.CreateTopicRequest
 ) -> TopicMetadata:
     """Create one topic through the native API, and return its metadata.
 
     If the metadata leader is too old to store the original text of Kafka settings, this removes that text
-    from `call.config` and tries again. So `call.config` ends up with exactly the stored settings.
+    from `native_request.config` and tries again. So `native_request.config` ends up with exactly the stored settings.
     """
     try:
-        return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
+        return (
+            await request.call_native("CreateTopic", native_request, pb.CreateTopicResponse)
+        ).topic
     except StreamlogError as error:
         if not is_refusal_by_older_release(error):
             raise
-    for key in list(filter(is_declaration, call.config)):
-        del call.config[key]
-    return (await request.call_native("CreateTopic", call, pb.CreateTopicResponse)).topic
+    for key in list(filter(is_declaration, native_request.config)):
+        del native_request.config[key]
+    return (await request.call_native("CreateTopic", native_request, pb.CreateTopicResponse)).topic
 
 
 def _to_native_create_request(
-    parts: KafkaNodeServices, requested_topic: create.CreatableTopic
+    node_services: KafkaNodeServices, requested_topic: create.CreatableTopic
 ) -> pb.CreateTopicRequest:
     partition_count = requested_topic.num_partitions
     replication_factor = requested_topic.replication_factor
@@ -123,19 +125,19 @@ def _to_native_create_request(
             )
             raise StreamlogError(reason, error_message)
     if replication_factor == USE_DEFAULT:
-        replication_factor = parts.cluster.operations.default_replication_factor
-    values = {config.name: config.value for config in requested_topic.configs}
+        replication_factor = node_services.cluster.operations.default_replication_factor
+    kafka_values_by_name = {config.name: config.value for config in requested_topic.configs}
     return pb.CreateTopicRequest(
         name=requested_topic.name,
         partition_count=max(partition_count, 0),
         replication_factor=replication_factor,
-        config=overrides_from_kafka_settings(values, replication_factor)
-        | kafka_prefixed_overrides(values),
+        config=overrides_from_kafka_settings(kafka_values_by_name, replication_factor)
+        | kafka_prefixed_overrides(kafka_values_by_name),
     )
 
 
 async def create_partitions(
-    parts: KafkaNodeServices, request: KafkaRequest[grow.CreatePartitionsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[grow.CreatePartitionsRequest]
 ) -> grow.CreatePartitionsResponse:
     """Answer CreatePartitions by growing each topic to the requested total number of partitions."""
     results = []
@@ -143,7 +145,7 @@ async def create_partitions(
         results.append(result := grow.CreatePartitionsTopicResult(name))
         async with capture_error_in(result, _code_for_invalid_request(entries[0].assignments)):
             requested_topic = require_single_entry(name, entries)
-            topic = find_topic(parts, request.call, name)
+            topic = find_topic(node_services, request.call, name)
             numbered_assignments = enumerate(
                 requested_topic.assignments or (), len(topic.partitions)
             )
@@ -158,7 +160,7 @@ async def create_partitions(
             )
             await request.call_native("AddPartitions", native_request, pb.AddPartitionsResponse)
     changed_names = [topic_result.name for topic_result in results if not topic_result.error_code]
-    await _wait_for_leaders_and_metadata(parts, changed_names, request.body.timeout_ms)
+    await _wait_for_leaders_and_metadata(node_services, changed_names, request.body.timeout_ms)
     return grow.CreatePartitionsResponse(results=results)
 
 
@@ -167,11 +169,11 @@ def _code_for_invalid_request(assignments: Sequence[object] | None) -> ErrorCode
 
 
 async def delete_topics(
-    parts: KafkaNodeServices, request: KafkaRequest[delete.DeleteTopicsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[delete.DeleteTopicsRequest]
 ) -> delete.DeleteTopicsResponse:
     """Delete topics by name or by id. A user who may not delete a topic does not learn its name."""
     body = request.body
-    view = parts.cluster.view
+    view = node_services.cluster.view
     results = []
     requested_topics = [*body.topics, *map(delete.DeleteTopicState, body.topic_names)]
     for (name, uuid), entries in group_by(
@@ -196,7 +198,7 @@ async def delete_topics(
         if uuid != NO_UUID and result.error_code == ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
             result.error_code = ErrorCode.UNKNOWN_TOPIC_ID
     await _wait_for_leaders_and_metadata(
-        parts,
+        node_services,
         [topic_result.name or "" for topic_result in results if not topic_result.error_code],
         0,
     )
@@ -204,25 +206,25 @@ async def delete_topics(
 
 
 async def _wait_for_leaders_and_metadata(
-    parts: KafkaNodeServices, names: Sequence[str], timeout_ms: int
+    node_services: KafkaNodeServices, topic_names: Sequence[str], timeout_ms: int
 ) -> None:
     """Wait for a limited time until the changed topics have leaders, and all nodes know of the change.
 
     Clients expect to use the topics on any node right after the response. The wait for leaders takes up
     to half of `timeout_ms`, but is allowed at least one second and at most ten.
     """
-    if not names:
+    if not topic_names:
         return
-    view = parts.cluster.view
+    view = node_services.cluster.view
     wait_ms = min(max(timeout_ms / 2, ELECTION_WAIT_MS), FIRST_ELECTION_WAIT_MS_MAX)
-    await await_elections(parts, filter(None, map(view.topic, names)), wait_ms)
+    await await_elections(node_services, filter(None, map(view.topic, topic_names)), wait_ms)
     with suppress(TimeoutError):
         async with asyncio.timeout(PROPAGATION_WAIT_MS / 1_000):
-            await parts.cluster.await_metadata(view.metadata_offset)
+            await node_services.cluster.await_metadata(view.metadata_offset)
 
 
 async def delete_records(
-    parts: KafkaNodeServices, request: KafkaRequest[trim.DeleteRecordsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[trim.DeleteRecordsRequest]
 ) -> trim.DeleteRecordsResponse:
     """Answer DeleteRecords by deleting each partition's records before the requested offset."""
 
@@ -233,7 +235,9 @@ async def delete_records(
         partition_number = requested_partition.partition_index
         native_request = TrimPartitionsRequest()
         try:
-            partition = find_partition_as_leader(parts, request.call, name, partition_number)
+            partition = find_partition_as_leader(
+                node_services, request.call, name, partition_number
+            )
             partition.first_offset()  # Raises while a new leader does not know the end.
             before_offset = (
                 partition.data_end

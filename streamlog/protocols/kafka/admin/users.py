@@ -37,25 +37,28 @@ _CredentialChange = alter.ScramCredentialDeletion | alter.ScramCredentialUpserti
 
 
 async def describe_credentials(
-    parts: KafkaNodeServices, request: KafkaRequest[describe.DescribeUserScramCredentialsRequest]
+    node_services: KafkaNodeServices,
+    request: KafkaRequest[describe.DescribeUserScramCredentialsRequest],
 ) -> describe.DescribeUserScramCredentialsResponse:
     """Describe the credentials of the named users, or of all users who have a password."""
-    users = {
-        name: user for name, user in parts.cluster.view.policy.users.items() if user.credentials
+    users_by_name = {
+        name: user
+        for name, user in node_services.cluster.view.policy.users.items()
+        if user.credentials
     }
     results = []
     counts_by_name = Counter(requested_user.name for requested_user in request.body.users or ())
-    for name in counts_by_name or sorted(users):
+    for name in counts_by_name or sorted(users_by_name):
         results.append(result := describe.DescribeUserScramCredentialsResult(name))
         if counts_by_name[name] > 1:
             result.error_code = ErrorCode.DUPLICATE_RESOURCE
             result.error_message = "name it once"
-        elif name in users:
+        elif name in users_by_name:
             result.credential_infos = [
                 describe.CredentialInfo(
                     _MECHANISM_NUMBERS[credential.mechanism], credential.iterations
                 )
-                for credential in users[name].credentials
+                for credential in users_by_name[name].credentials
             ]
         else:
             result.error_code = ErrorCode.RESOURCE_NOT_FOUND
@@ -110,10 +113,10 @@ def _to_credential(change: _CredentialChange) -> scram.ScramCredential:
 
 
 async def describe_quotas(
-    parts: KafkaNodeServices, request: KafkaRequest[quotas.DescribeClientQuotasRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[quotas.DescribeClientQuotasRequest]
 ) -> quotas.DescribeClientQuotasResponse:
     """Answer DescribeClientQuotas with users' produce and fetch byte rates. Only users have quotas."""
-    state = parts.cluster.view.state
+    state = node_services.cluster.view.state
     body = request.body
     entries = []
     assert state is not None
@@ -128,8 +131,8 @@ async def describe_quotas(
         if isinstance(quota, Quota) and all(name in (None, quota.user) for name in requested_users):
             entity = quotas.EntityData("user", None if quota.user == ANY else quota.user)
             rates = (
-                (key, quota.rates[native_rate_name])
-                for key, native_rate_name in _QUOTA_RATE_NAMES.items()
+                (kafka_rate_name, quota.rates[native_rate_name])
+                for kafka_rate_name, native_rate_name in _QUOTA_RATE_NAMES.items()
             )
             if values := [quotas.ValueData(key, rate) for key, rate in rates if rate]:
                 entries.append(quotas.EntryData([entity], values))

@@ -52,8 +52,8 @@ async def list_groups(
 
     A client gets the full list by sending ListGroups to every node.
     """
-    states = {state_name.lower() for state_name in request.body.states_filter}
-    types = {type_name.lower() for type_name in request.body.types_filter}
+    state_filter = {state_name.lower() for state_name in request.body.states_filter}
+    type_filter = {type_name.lower() for type_name in request.body.types_filter}
     consumer_groups: list[ListedGroup] = []
     for coordinator in parts.consumer_groups.coordinators():
         if coordinator.group.role is not Role.LEADER:
@@ -65,9 +65,9 @@ async def list_groups(
         consumer_groups += map(_to_listed_group, groups.values())
     matching_groups = [
         group
-        for group in (*consumer_groups, *share_groups.list_groups(types))
-        if (not states or group.group_state.lower() in states)
-        and (not types or group.group_type in types)
+        for group in (*consumer_groups, *share_groups.list_groups(type_filter))
+        if (not state_filter or group.group_state.lower() in state_filter)
+        and (not type_filter or group.group_type in type_filter)
         and request.call.permit.allows(group.group_id)
     ]
     return ListGroupsResponse(groups=matching_groups)
@@ -83,22 +83,22 @@ def _to_listed_group(group: Group) -> ListedGroup:
 
 
 async def describe_groups(
-    parts: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest]
 ) -> DescribeGroupsResponse:
     """Answer DescribeGroups. A group that the request names several times is described once."""
     names = map(GroupName, dict.fromkeys(request.body.groups))
     return DescribeGroupsResponse(
-        groups=[await _describe_group(parts, request, name) for name in names]
+        groups=[await _describe_group(node_services, request, name) for name in names]
     )
 
 
 async def _describe_group(
-    parts: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest], name: GroupName
+    node_services: KafkaNodeServices, request: KafkaRequest[DescribeGroupsRequest], name: GroupName
 ) -> DescribedGroup:
     await asyncio.sleep(0)  # A request may have thousands of groups.
     try:
         request.call.permit.require(name)
-        group = await parts.native.group_coordinators.call(
+        group = await node_services.native.group_coordinators.call(
             name, lambda coordinator: coordinator.read(lambda state: state.groups.get(name))
         )
     except StreamlogError as error:
@@ -110,7 +110,7 @@ async def _describe_group(
         _to_described_group(group) if group else DescribedGroup(group_id=name, group_state="Dead")
     )
     if request.body.include_authorized_operations:
-        view = parts.cluster.view
+        view = node_services.cluster.view
         call = request.call
         description.authorized_operations = authorized_operations(
             view, call, ResourceType.GROUP, name
@@ -123,7 +123,7 @@ def _to_described_group(group: Group) -> DescribedGroup:
     is_stable = group_phase(group) is GroupPhase.STABLE
     members = []
     for member in group.members_in_join_order():
-        info = member.info
+        member_info = member.info
         metadata_and_assignment = (b"", b"")
         if is_stable and group.protocol_type:
             metadata_and_assignment = (
@@ -134,10 +134,10 @@ def _to_described_group(group: Group) -> DescribedGroup:
             metadata_and_assignment = encode_classic_payloads(group, member)
         members.append(
             DescribedGroupMember(
-                info.member_id,
-                info.instance_id or None,
-                info.client_id,
-                info.client_host,
+                member_info.member_id,
+                member_info.instance_id or None,
+                member_info.client_id,
+                member_info.client_host,
                 *metadata_and_assignment,
             )
         )

@@ -35,35 +35,45 @@ from streamlog.protocols.kafka.messages.sync_group import SyncGroupRequest
 from streamlog.protocols.kafka.share.administration import ShareGroupAdmin
 
 
-def apis(parts: KafkaNodeServices, share_groups: ShareGroupAdmin) -> list[AnyApi]:
-    consumers = ConsumerHeartbeatHandler(parts)
-    members = ClassicGroupHandler(parts)
+def apis(node_services: KafkaNodeServices, share_groups: ShareGroupAdmin) -> list[AnyApi]:
+    heartbeat_handler = ConsumerHeartbeatHandler(node_services)
+    classic_handler = ClassicGroupHandler(node_services)
     return [
-        KafkaApi(ConsumerGroupHeartbeatRequest, consumers.handle, consumers.error_response),
-        KafkaApi(ConsumerGroupDescribeRequest, partial(describe_consumer_groups, parts)),
-        KafkaApi(FindCoordinatorRequest, partial(find_coordinator, parts)),
-        KafkaApi(JoinGroupRequest, members.join, members.join_error_response),
-        KafkaApi(SyncGroupRequest, members.sync, members.sync_error_response),
-        KafkaApi(HeartbeatRequest, members.heartbeat, _error_response_builder(HeartbeatResponse)),
-        KafkaApi(LeaveGroupRequest, members.leave, _error_response_builder(LeaveGroupResponse)),
-        KafkaApi(ListGroupsRequest, partial(administration.list_groups, parts, share_groups)),
-        KafkaApi(DescribeGroupsRequest, partial(administration.describe_groups, parts)),
+        KafkaApi(
+            ConsumerGroupHeartbeatRequest,
+            heartbeat_handler.handle,
+            heartbeat_handler.error_response,
+        ),
+        KafkaApi(ConsumerGroupDescribeRequest, partial(describe_consumer_groups, node_services)),
+        KafkaApi(FindCoordinatorRequest, partial(find_coordinator, node_services)),
+        KafkaApi(JoinGroupRequest, classic_handler.join, classic_handler.join_error_response),
+        KafkaApi(SyncGroupRequest, classic_handler.sync, classic_handler.sync_error_response),
+        KafkaApi(
+            HeartbeatRequest, classic_handler.heartbeat, _error_response_builder(HeartbeatResponse)
+        ),
+        KafkaApi(
+            LeaveGroupRequest, classic_handler.leave, _error_response_builder(LeaveGroupResponse)
+        ),
+        KafkaApi(
+            ListGroupsRequest, partial(administration.list_groups, node_services, share_groups)
+        ),
+        KafkaApi(DescribeGroupsRequest, partial(administration.describe_groups, node_services)),
         KafkaApi(DeleteGroupsRequest, partial(administration.delete_groups, share_groups)),
         KafkaApi(
             OffsetCommitRequest,
-            partial(offsets.commit_offsets, parts),
+            partial(offsets.commit_offsets, node_services),
             offsets.commit_error_response,
         ),
-        KafkaApi(OffsetFetchRequest, partial(offset_fetch.fetch_offsets, parts)),
+        KafkaApi(OffsetFetchRequest, partial(offset_fetch.fetch_offsets, node_services)),
         KafkaApi(
             OffsetDeleteRequest,
-            partial(offsets.delete_offsets, parts),
+            partial(offsets.delete_offsets, node_services),
             _error_response_builder(OffsetDeleteResponse),
         ),
     ]
 
 
 def _error_response_builder(
-    response: Callable[..., Message],
+    response_class: Callable[..., Message],
 ) -> Callable[[object, StreamlogError], Message]:
-    return lambda _, error: response(error_code=kafka_error_code(error, coordinator=True))
+    return lambda _, error: response_class(error_code=kafka_error_code(error, coordinator=True))

@@ -61,7 +61,10 @@ _LOGGED_REASONS: Final = (
     Reason.TOO_MANY_TOPICS,
     Reason.UNSUPPORTED_VERSION,
 )
-"""Errors that are logged, because a person must act and the responses have no message field."""
+"""The error reasons of JoinGroup and SyncGroup that the node writes to its log.
+
+A person must act on these errors, and the responses have no field for an error message.
+"""
 
 KAFKA_PYTHON_JOIN_DELAY_S: Final = 0.5
 """How long the first JoinGroup of a kafka-python member is delayed, to avoid a bug of that client.
@@ -75,11 +78,11 @@ _LOG = logging.getLogger(__name__)
 
 
 def build_classic_caller(
-    group: str, member: str, instance: str | None, generation: int = 0
+    group_name: str, member_id: str, instance_id: str | None, generation: int = 0
 ) -> ClassicCaller:
     """Build the `ClassicCaller` that identifies a group member, from the ids in its request."""
     return ClassicCaller(
-        GroupName(group), MemberId(member), InstanceId(instance or ""), Epoch(generation)
+        GroupName(group_name), MemberId(member_id), InstanceId(instance_id or ""), Epoch(generation)
     )
 
 
@@ -109,27 +112,30 @@ class ClassicGroupHandler:
         self, request: KafkaRequest[JoinGroupRequest], coordinator: GroupCoordinator
     ) -> JoinGroupResponse:
         body = request.body
-        info = self._member_info(request)
+        member_info = self._member_info(request)
         waiters = coordinator.leader_state().classic_waiters
-        name = GroupName(body.group_id)
+        group_name = GroupName(body.group_id)
         command = ClassicJoin(
-            name,
-            info,
+            group_name,
+            member_info,
             body.protocol_type,
             tuple(protocol.name for protocol in body.protocols),
             tuple(protocol.metadata for protocol in body.protocols),
             self._node_services.consumer_groups.catalogs.current(),
             self._node_services.clock.wall_ms(),
-            is_new=not body.member_id or waiters.take_pending_member_id(name, info.member_id),
+            is_new=not body.member_id
+            or waiters.take_pending_member_id(group_name, member_info.member_id),
             reason=to_printable(body.reason or ""),
             user=request.call.principal.user,
         )
-        if request.version >= 4 and not body.member_id and not info.instance_id:
+        if request.version >= 4 and not body.member_id and not member_info.instance_id:
             check_join(coordinator.state, command)
-            waiters.add_pending_member_id(name, info.member_id)
-            return JoinGroupResponse(0, ErrorCode.MEMBER_ID_REQUIRED, member_id=info.member_id)
+            waiters.add_pending_member_id(group_name, member_info.member_id)
+            return JoinGroupResponse(
+                0, ErrorCode.MEMBER_ID_REQUIRED, member_id=member_info.member_id
+            )
         return _join_response(
-            *await classic.join(coordinator, command), info.member_id, request.version
+            *await classic.join(coordinator, command), member_info.member_id, request.version
         )
 
     def _member_info(self, request: KafkaRequest[JoinGroupRequest]) -> MemberInfo:
@@ -137,16 +143,18 @@ class ClassicGroupHandler:
         call = request.call
         client_id = to_printable(call.client_id)
         instance_id = body.group_instance_id or ""
-        unique = self._node_services.random.getrandbits(128)
-        rebalance_ms = body.rebalance_timeout_ms if request.version else body.session_timeout_ms
+        random_suffix = self._node_services.random.getrandbits(128)
+        rebalance_timeout_ms = (
+            body.rebalance_timeout_ms if request.version else body.session_timeout_ms
+        )
         return MemberInfo(
-            MemberId(body.member_id or f"{instance_id or client_id}-{unique:032x}"),
+            MemberId(body.member_id or f"{instance_id or client_id}-{random_suffix:032x}"),
             decode_subscription(body, call.permit),
             InstanceId(instance_id),
             client_id,
             caller_host(call),
             session_timeout_ms=body.session_timeout_ms,
-            rebalance_timeout_ms=max(rebalance_ms, REBALANCE_TIMEOUT_MS_MIN),
+            rebalance_timeout_ms=max(rebalance_timeout_ms, REBALANCE_TIMEOUT_MS_MIN),
         )
 
     async def sync(self, request: KafkaRequest[SyncGroupRequest]) -> SyncGroupResponse:
@@ -235,13 +243,13 @@ class ClassicGroupHandler:
     def _log_and_map_error(self, request: KafkaRequest[Any], error: StreamlogError) -> ErrorCode:
         """Return Kafka's code for a member's error, and log the error if a person must act on it."""
         call = request.call
-        group = to_printable(request.body.group_id)
+        group_name = to_printable(request.body.group_id)
         if error.reason in _LOGGED_REASONS and self._log_rate_limiter.allows(
             caller_host(call), error.message
         ):
             _LOG.warning(
                 "kafka_member_refused",
-                extra={"group": group, "peer": call.peer, "reason": error.message},
+                extra={"group": group_name, "peer": call.peer, "reason": error.message},
             )
         if error.metadata.get("field") == "session_timeout_ms":
             return ErrorCode.INVALID_SESSION_TIMEOUT

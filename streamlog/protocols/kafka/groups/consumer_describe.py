@@ -32,19 +32,19 @@ from streamlog.protocols.kafka.topic_ids import kafka_topic_uuid
 
 
 async def describe_consumer_groups(
-    parts: KafkaNodeServices, request: KafkaRequest[ConsumerGroupDescribeRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[ConsumerGroupDescribeRequest]
 ) -> ConsumerGroupDescribeResponse:
     """Answer ConsumerGroupDescribe (KIP-848).
 
     A classic group gets GROUP_ID_NOT_FOUND, which makes clients fall back to DescribeGroups.
     """
-    view = parts.cluster.view
+    view = node_services.cluster.view
     call = request.call
     groups = []
     for name in dict.fromkeys(request.body.group_ids):
         try:
             call.permit.require(name)
-            group = await _describe_group(parts, GroupName(name))
+            group = await _describe_group(node_services, GroupName(name))
         except StreamlogError as error:
             group = DescribedGroup(kafka_error_code(error, coordinator=True), error.message, name)
         if request.body.include_authorized_operations and not group.error_code:
@@ -56,8 +56,8 @@ async def describe_consumer_groups(
     return ConsumerGroupDescribeResponse(groups=groups)
 
 
-async def _describe_group(parts: KafkaNodeServices, name: GroupName) -> DescribedGroup:
-    group = await parts.native.group_coordinators.call(
+async def _describe_group(node_services: KafkaNodeServices, name: GroupName) -> DescribedGroup:
+    group = await node_services.native.group_coordinators.call(
         name, lambda coordinator: coordinator.read(lambda state: require_group(state, name))
     )
     if not group.assignor or group.protocol_type:
@@ -71,21 +71,24 @@ async def _describe_group(parts: KafkaNodeServices, name: GroupName) -> Describe
             group.assignor
         ],
         members=[
-            _describe_member(parts.cluster.view, member) for member in group.members_in_join_order()
+            _describe_member(node_services.cluster.view, member)
+            for member in group.members_in_join_order()
         ],
     )
 
 
 def _describe_member(view: ClusterView, member: state.Member) -> Member:
-    info = member.info
-    poller = member.poller
-    subscription = (poller or info).subscription
+    member_info = member.info
+    kafka_heartbeat_state = member.poller
+    subscription = (kafka_heartbeat_state or member_info).subscription
     return Member(
-        member_id=info.member_id,
-        instance_id=info.instance_id or None,
-        member_epoch=STATIC_LEAVE_EPOCH if poller and poller.away else (poller or member).epoch,
-        client_id=info.client_id,
-        client_host=info.client_host,
+        member_id=member_info.member_id,
+        instance_id=member_info.instance_id or None,
+        member_epoch=STATIC_LEAVE_EPOCH
+        if kafka_heartbeat_state and kafka_heartbeat_state.away
+        else (kafka_heartbeat_state or member).epoch,
+        client_id=member_info.client_id,
+        client_host=member_info.client_host,
         subscribed_topic_names=subscription.topics,
         subscribed_topic_regex=subscription.pattern,
         assignment=_to_assignment(view, member.owned),

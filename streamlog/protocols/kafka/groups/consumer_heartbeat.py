@@ -63,9 +63,12 @@ ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}
 SETTLED_INTERVAL_MS: Final = 1_000
 UNSETTLED_INTERVAL_MS: Final = 100
 INTERVAL_MS_PER_MEMBER: Final = 5
-"""The heartbeat interval grows by this per member, so a group sends at most about 200 per second."""
+"""The heartbeat interval that a consumer group gets per member, so that large groups slow down.
+
+The members of a group then send at most about 200 heartbeats per second in total.
+"""
 CACHED_PATTERNS_MAX: Final = 256
-"""The number of patterns whose matches are cached."""
+"""The most subscription regexes for which the matching topic names are cached."""
 
 _REGEX_ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
 """Matches the regex anchors to remove from a pattern, because patterns always match whole names.
@@ -78,7 +81,10 @@ _CODE_BY_REASON: Final = {
     Reason.INVALID_PATTERN: ErrorCode.INVALID_REGULAR_EXPRESSION,
 }
 _LOGGED_CODES: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
-"""Errors that are logged, because their code says little and librdkafka drops their message."""
+"""The error codes of ConsumerGroupHeartbeat that the node writes to its log.
+
+These codes say little by themselves, and librdkafka drops the error message that comes with them.
+"""
 _LOG = logging.getLogger(__name__)
 
 HeartbeatRequest = KafkaRequest[ConsumerGroupHeartbeatRequest]
@@ -122,34 +128,40 @@ class ConsumerHeartbeatHandler:
         self, request: HeartbeatRequest, error: StreamlogError
     ) -> ConsumerGroupHeartbeatResponse:
         """Return the response to a heartbeat that failed."""
-        code = _CODE_BY_REASON.get(error.reason) or kafka_error_code(error, coordinator=True)
-        if code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN_EPOCH:
-            code = ErrorCode.UNRELEASED_INSTANCE_ID
+        error_code = _CODE_BY_REASON.get(error.reason) or kafka_error_code(error, coordinator=True)
+        if error_code is ErrorCode.FENCED_INSTANCE_ID and request.body.member_epoch == JOIN_EPOCH:
+            error_code = ErrorCode.UNRELEASED_INSTANCE_ID
         call = request.call
         reason = error.message
-        if code in _LOGGED_CODES and self._log_rate_limiter.allows(caller_host(call), reason):
-            group = to_printable(request.body.group_id)
+        if error_code in _LOGGED_CODES and self._log_rate_limiter.allows(caller_host(call), reason):
+            group_name = to_printable(request.body.group_id)
             _LOG.warning(
-                "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
+                "kafka_member_refused",
+                extra={"group": group_name, "peer": call.peer, "reason": reason},
             )
-        return ConsumerGroupHeartbeatResponse(error_code=code, error_message=error.message)
+        return ConsumerGroupHeartbeatResponse(error_code=error_code, error_message=error.message)
 
     async def _leave_group(
         self, coordinator: GroupCoordinator, request: HeartbeatRequest
     ) -> ConsumerGroupHeartbeatResponse:
         body = request.body
         now_ms = self._node_services.clock.wall_ms()
-        name = GroupName(body.group_id)
-        info = (await _find_member(coordinator, body)).info
-        if body.member_epoch == STATIC_LEAVE_EPOCH and info.instance_id:
+        group_name = GroupName(body.group_id)
+        member_info = (await _find_member(coordinator, body)).info
+        if body.member_epoch == STATIC_LEAVE_EPOCH and member_info.instance_id:
             catalog = self._node_services.consumer_groups.catalogs.current()
             await coordinator.poll(
                 PollingHeartbeat(
-                    name, info, Subscription(), catalog, now_ms, is_leaving_temporarily=True
+                    group_name,
+                    member_info,
+                    Subscription(),
+                    catalog,
+                    now_ms,
+                    is_leaving_temporarily=True,
                 )
             )
         else:
-            await coordinator.execute(Leave(name, info.member_id, now_ms))
+            await coordinator.execute(Leave(group_name, member_info.member_id, now_ms))
         return ConsumerGroupHeartbeatResponse(
             member_id=body.member_id, member_epoch=body.member_epoch
         )
@@ -158,49 +170,51 @@ class ConsumerHeartbeatHandler:
         self, coordinator: GroupCoordinator, request: HeartbeatRequest
     ) -> ConsumerGroupHeartbeatResponse:
         body = request.body
-        parts = self._node_services
+        node_services = self._node_services
         if body.member_epoch == JOIN_EPOCH:
-            info = _new_member_info(request)
-            poller = Poller()
+            member_info = _new_member_info(request)
+            kafka_heartbeat_state = Poller()
         else:
             member = await _find_member(coordinator, body)
-            info = member.info
-            poller = member.poller or Poller()
+            member_info = member.info
+            kafka_heartbeat_state = member.poller or Poller()
         topic_names = body.subscribed_topic_names
         pattern = body.subscribed_topic_regex
         requested_subscription = Subscription.of(
-            *(poller.subscription.topics if topic_names is None else topic_names),
-            pattern=poller.subscription.pattern if pattern is None else pattern,
+            *(kafka_heartbeat_state.subscription.topics if topic_names is None else topic_names),
+            pattern=kafka_heartbeat_state.subscription.pattern if pattern is None else pattern,
         )
-        timeout_ms = body.rebalance_timeout_ms
-        timeout_ms = info.rebalance_timeout_ms if timeout_ms < 0 else timeout_ms
-        catalog = parts.consumer_groups.catalogs.current()
-        info = replace(
-            info,
+        rebalance_timeout_ms = body.rebalance_timeout_ms
+        rebalance_timeout_ms = (
+            member_info.rebalance_timeout_ms if rebalance_timeout_ms < 0 else rebalance_timeout_ms
+        )
+        catalog = node_services.consumer_groups.catalogs.current()
+        member_info = replace(
+            member_info,
             subscription=self._resolve_readable_topics(
                 requested_subscription, catalog, request.call.permit
             ),
-            assignor=ASSIGNORS.get(body.server_assignor or "", info.assignor),
-            session_timeout_ms=parts.settings.current.groups_consumer_session_timeout_ms,
+            assignor=ASSIGNORS.get(body.server_assignor or "", member_info.assignor),
+            session_timeout_ms=node_services.settings.current.groups_consumer_session_timeout_ms,
             rebalance_timeout_ms=min(
-                max(timeout_ms, REBALANCE_TIMEOUT_MS_MIN), REBALANCE_TIMEOUT_MS_MAX
+                max(rebalance_timeout_ms, REBALANCE_TIMEOUT_MS_MIN), REBALANCE_TIMEOUT_MS_MAX
             ),
         )
         group_name = GroupName(body.group_id)
         epoch = Epoch(body.member_epoch)
         owned_partitions = self._owned_partitions(body)
-        now_ms = parts.clock.wall_ms()
+        now_ms = node_services.clock.wall_ms()
         user = request.call.principal.user
         poll_result = await coordinator.poll(
             PollingHeartbeat(
                 group_name,
-                info,
+                member_info,
                 requested_subscription,
                 catalog,
                 now_ms,
                 epoch,
                 owned_partitions,
-                poller.epoch,
+                kafka_heartbeat_state.epoch,
                 user=user,
             )
         )
@@ -212,7 +226,7 @@ class ConsumerHeartbeatHandler:
         return ConsumerGroupHeartbeatResponse(
             member_id=body.member_id,
             member_epoch=poll_result.member_epoch,
-            heartbeat_interval_ms=_next_heartbeat_interval_ms(poll_result, info),
+            heartbeat_interval_ms=_next_heartbeat_interval_ms(poll_result, member_info),
             assignment=None if is_assignment_known else self._to_assignment(poll_result),
         )
 
@@ -222,13 +236,13 @@ class ConsumerHeartbeatHandler:
         """Resolve a subscription to topic names. A pattern matches only topics that the user may read."""
         for name in requested_subscription.topics:
             permit.require(name)
-        matches = (
+        matching_topic_names = (
             self._topics_matching(requested_subscription.pattern, catalog)
             if requested_subscription.pattern
             else ()
         )
         resolved_subscription = Subscription.of(
-            *requested_subscription.topics, *filter(permit.allows, matches)
+            *requested_subscription.topics, *filter(permit.allows, matching_topic_names)
         )
         if len(resolved_subscription.topics) > TOPICS_PER_SUBSCRIPTION_MAX:
             raise StreamlogError(
@@ -238,17 +252,17 @@ class ConsumerHeartbeatHandler:
             )
         return resolved_subscription
 
-    def _topics_matching(self, text: str, catalog: TopicCatalog) -> list[str]:
+    def _topics_matching(self, pattern_text: str, catalog: TopicCatalog) -> list[str]:
         if (
             not have_same_topics(catalog, self._cached_topic_catalog)
             or len(self._topics_by_pattern) >= CACHED_PATTERNS_MAX
         ):
             self._cached_topic_catalog = catalog
             self._topics_by_pattern = {}
-        if text not in self._topics_by_pattern:
-            pattern = compile_pattern(_REGEX_ANCHORS.sub("", text))
-            self._topics_by_pattern[text] = sorted(filter(pattern.matches, catalog.by_name))
-        return self._topics_by_pattern[text]
+        if pattern_text not in self._topics_by_pattern:
+            pattern = compile_pattern(_REGEX_ANCHORS.sub("", pattern_text))
+            self._topics_by_pattern[pattern_text] = sorted(filter(pattern.matches, catalog.by_name))
+        return self._topics_by_pattern[pattern_text]
 
     def _owned_partitions(
         self, body: ConsumerGroupHeartbeatRequest
@@ -283,8 +297,10 @@ def _validate_heartbeat(body: ConsumerGroupHeartbeatRequest) -> None:
             Reason.INVALID_REQUEST,
             f"member epoch {body.member_epoch} is below {STATIC_LEAVE_EPOCH}",
         )
-    subscribes = body.subscribed_topic_names is not None or body.subscribed_topic_regex is not None
-    may_join = subscribes and body.rebalance_timeout_ms >= 0 and not body.topic_partitions
+    has_subscription = (
+        body.subscribed_topic_names is not None or body.subscribed_topic_regex is not None
+    )
+    may_join = has_subscription and body.rebalance_timeout_ms >= 0 and not body.topic_partitions
     if body.member_epoch == JOIN_EPOCH and not may_join:
         raise StreamlogError(
             Reason.INVALID_REQUEST,
@@ -308,19 +324,22 @@ async def _find_member(
     If the member is unknown, this first confirms that the node is still the group's coordinator, and
     only then raises the error.
     """
-    name = GroupName(body.group_id)
+    group_name = GroupName(body.group_id)
     member_id = MemberId(body.member_id)
     with suppress(GroupError):
-        return require_member(coordinator.state, name, member_id)
+        return require_member(coordinator.state, group_name, member_id)
     state = await coordinator.read(lambda state: state)
-    group = state.groups.get(name)
+    group = state.groups.get(group_name)
     instance_id = InstanceId(body.instance_id or "")
-    if group is not None and (holder := group.instances.get(instance_id, member_id)) != member_id:
+    if (
+        group is not None
+        and (instance_member_id := group.instances.get(instance_id, member_id)) != member_id
+    ):
         raise StreamlogError(
             Reason.INSTANCE_ID_IN_USE,
-            f"member {holder} has taken over instance id {instance_id}: instance ids must differ",
+            f"member {instance_member_id} has taken over instance id {instance_id}: instance ids must differ",
         )
-    return require_member(state, name, member_id)
+    return require_member(state, group_name, member_id)
 
 
 def _new_member_info(request: HeartbeatRequest) -> MemberInfo:
@@ -332,7 +351,7 @@ def _new_member_info(request: HeartbeatRequest) -> MemberInfo:
     return MemberInfo(MemberId(body.member_id), Subscription(), instance_id, client_id, host)
 
 
-def _next_heartbeat_interval_ms(poll_result: PollResult, info: MemberInfo) -> int:
+def _next_heartbeat_interval_ms(poll_result: PollResult, member_info: MemberInfo) -> int:
     min_interval_ms = SETTLED_INTERVAL_MS if poll_result.is_reconciled else UNSETTLED_INTERVAL_MS
     interval_ms = max(min_interval_ms, INTERVAL_MS_PER_MEMBER * poll_result.member_count)
-    return min(interval_ms, heartbeat_interval_ms(info.session_timeout_ms))
+    return min(interval_ms, heartbeat_interval_ms(member_info.session_timeout_ms))

@@ -1,8 +1,9 @@
-"""Decodes the payloads that members with the protocol type "consumer" embed in their messages.
+"""Decodes the subscriptions and assignments inside Kafka's JoinGroup and SyncGroup requests.
 
-The node reads them to show assignments, and to keep the offsets of subscribed topics. Members
-receive each other's bytes unchanged, even if the node cannot decode them. Every version of a
-payload begins with the fields of version 0.
+Members with the protocol type "consumer" embed them there as opaque bytes. The node reads them to
+show assignments, and to keep the offsets of subscribed topics. Members receive each other's bytes
+unchanged, even if the node cannot decode them. Every version of a payload begins with the fields of
+version 0.
 """
 
 from __future__ import annotations
@@ -73,11 +74,11 @@ def decode_assignments(
         except Malformed:
             topics = ()
         partitions = {
-            TopicPartition(topic_view.topic_id, PartitionNumber(number))
+            TopicPartition(topic_view.topic_id, PartitionNumber(partition_number))
             for topic in topics
             if (topic_view := catalog.by_name.get(topic.topic))
-            for number in topic.partitions
-            if 0 <= number < topic_view.partition_count
+            for partition_number in topic.partitions
+            if 0 <= partition_number < topic_view.partition_count
         }
         yield ClassicAssignment(
             MemberId(member_assignment.member_id),

@@ -23,15 +23,17 @@ _TRANSACTION_KEY_TYPE = 1
 
 
 async def find_coordinator(
-    parts: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest]
 ) -> FindCoordinatorResponse:
     """Answer FindCoordinator for a group id or a transactional id. Version 4 and later take several."""
     if request.version >= 4:
         keys = request.body.coordinator_keys
         return FindCoordinatorResponse(
-            coordinators=[await _find_coordinator_for_key(parts, request, key) for key in keys]
+            coordinators=[
+                await _find_coordinator_for_key(node_services, request, key) for key in keys
+            ]
         )
-    coordinator = await _find_coordinator_for_key(parts, request, request.body.key)
+    coordinator = await _find_coordinator_for_key(node_services, request, request.body.key)
     return FindCoordinatorResponse(
         0,
         coordinator.error_code,
@@ -43,7 +45,7 @@ async def find_coordinator(
 
 
 async def _find_coordinator_for_key(
-    parts: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest], key: str
+    node_services: KafkaNodeServices, request: KafkaRequest[FindCoordinatorRequest], key: str
 ) -> Coordinator:
     def nobody(code: ErrorCode, message: str) -> Coordinator:
         return Coordinator(key, -1, "", -1, code, message)
@@ -54,7 +56,7 @@ async def _find_coordinator_for_key(
         return nobody(ErrorCode.INVALID_REQUEST, error_message)
     try:
         if key_type == _TRANSACTION_KEY_TYPE:
-            node_id, address = await _find_transaction_coordinator(parts, request.call, key)
+            node_id, address = await _find_transaction_coordinator(node_services, request.call, key)
         else:
             native_response = await request.call_native(
                 "FindCoordinator", pb.FindCoordinatorRequest(group=key), pb.FindCoordinatorResponse
@@ -76,14 +78,16 @@ async def _find_coordinator_for_key(
 
 
 async def _find_transaction_coordinator(
-    parts: KafkaNodeServices, call: IncomingCall, name: str
+    node_services: KafkaNodeServices, call: IncomingCall, transactional_id: str
 ) -> tuple[int, str]:
     """Return the id and the address of the node that coordinates a transactional id.
 
     The address is empty if the coordinator is unknown, or lacks the listener that the client uses.
     """
-    require_permission(call, DESCRIBE_TRANSACTIONS, name)
-    topic_id, number, _ = await parts.transactions.routing.locate(name)
-    leader = parts.data.leader_calls.leader_of((topic_id, number))
-    node = None if leader is None else parts.cluster.view.node(leader)
+    require_permission(call, DESCRIBE_TRANSACTIONS, transactional_id)
+    topic_id, partition_number, _ = await node_services.transactions.routing.locate(
+        transactional_id
+    )
+    leader = node_services.data.leader_calls.leader_of((topic_id, partition_number))
+    node = None if leader is None else node_services.cluster.view.node(leader)
     return (-1, "") if node is None else (node.node_id, dict(node.listeners).get(call.listener, ""))

@@ -33,7 +33,7 @@ _ResultsByTopic = dict[str, list[OffsetFetchResponsePartitions]]
 
 
 async def fetch_offsets(
-    parts: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest]
 ) -> OffsetFetchResponse:
     """Answer OffsetFetch with a group's committed offsets. Version 8 and later take several groups.
 
@@ -46,86 +46,101 @@ async def fetch_offsets(
         }.values()
         return OffsetFetchResponse(
             groups=[
-                await _fetch_group_offsets(parts, request, requested_group)
+                await _fetch_group_offsets(node_services, request, requested_group)
                 for requested_group in requested_groups
             ]
         )
     # The older structures have other names and the same fields.
     requested_topics: Sequence[Any] | None = body.topics
-    group = await _fetch_group_offsets(
-        parts, request, OffsetFetchRequestGroup(body.group_id, topics=requested_topics)
+    group_response = await _fetch_group_offsets(
+        node_services, request, OffsetFetchRequestGroup(body.group_id, topics=requested_topics)
     )
-    topics: Sequence[Any] = group.topics
-    return OffsetFetchResponse(topics=topics, error_code=group.error_code)
+    topics: Sequence[Any] = group_response.topics
+    return OffsetFetchResponse(topics=topics, error_code=group_response.error_code)
 
 
 async def _fetch_group_offsets(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
-    group: OffsetFetchRequestGroup,
+    requested_group: OffsetFetchRequestGroup,
 ) -> OffsetFetchResponseGroup:
     await asyncio.sleep(0)  # A request may have thousands of groups.
-    name = GroupName(group.group_id)
-    metadata_offset = parts.cluster.view.metadata_offset
+    group_name = GroupName(requested_group.group_id)
+    metadata_offset = node_services.cluster.view.metadata_offset
     partitions_by_topic: dict[str, list[int]] = {}
-    for topic in group.topics or ():
+    for topic in requested_group.topics or ():
         partitions_by_topic.setdefault(topic.name, []).extend(topic.partition_indexes)
 
-    code = ErrorCode.NONE
+    error_code = ErrorCode.NONE
     try:
         # This comes first, so the offsets read below include any transaction that has ended by then.
         unstable_partitions = (
-            await _partitions_with_unstable_offsets(parts, request, name)
+            await _partitions_with_unstable_offsets(node_services, request, group_name)
             if request.body.require_stable
             else ()
         )
-        if group.topics is None:
-            results_by_topic = await _offsets_of_all_topics(parts, request, name)
+        if requested_group.topics is None:
+            results_by_topic = await _offsets_of_all_topics(node_services, request, group_name)
         else:
             results_by_topic = await _offsets_of_named_topics(
-                parts, request, name, partitions_by_topic
+                node_services, request, group_name, partitions_by_topic
             )
         stored_group = (
-            await parts.native.group_coordinators.find_coordinator(name)
-        ).coordinator.state.groups.get(name)
+            await node_services.native.group_coordinators.find_coordinator(group_name)
+        ).coordinator.state.groups.get(group_name)
         if stored_group is not None:
             if stored_group.catalog_version > metadata_offset:
                 raise StreamlogError(Reason.STALE_CATALOG, "the group knows newer topics")
             _add_negative_offsets(
-                parts, request, stored_group, results_by_topic, of_all=group.topics is None
+                node_services,
+                request,
+                stored_group,
+                results_by_topic,
+                of_all=requested_group.topics is None,
             )
         _mark_offsets_unstable(
-            parts, request, unstable_partitions, results_by_topic, of_all=group.topics is None
+            node_services,
+            request,
+            unstable_partitions,
+            results_by_topic,
+            of_all=requested_group.topics is None,
         )
     except StreamlogError as error:
-        parts.counters.count_error("Kafka/OffsetFetch", error.reason.name)
-        code = kafka_error_code(error, coordinator=True)
-        if code is ErrorCode.COORDINATOR_NOT_AVAILABLE:  # Some clients do not retry this code here.
-            code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
+        node_services.counters.count_error("Kafka/OffsetFetch", error.reason.name)
+        error_code = kafka_error_code(error, coordinator=True)
+        if (
+            error_code is ErrorCode.COORDINATOR_NOT_AVAILABLE
+        ):  # Some clients do not retry this code here.
+            error_code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
         # Version 1 has no code for the group, and aiokafka reads none up to version 3.
         reported_partitions = partitions_by_topic if request.version <= 3 else {}
         results_by_topic = {
-            topic: [_no_offset_result(number, code) for number in partition_numbers]
+            topic: [
+                _no_offset_result(partition_number, error_code)
+                for partition_number in partition_numbers
+            ]
             for topic, partition_numbers in reported_partitions.items()
         }
     topics = [OffsetFetchResponseTopics(*topic_entry) for topic_entry in results_by_topic.items()]
-    return OffsetFetchResponseGroup(name, topics, code)
+    return OffsetFetchResponseGroup(group_name, topics, error_code)
 
 
 async def _partitions_with_unstable_offsets(
-    parts: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest], name: GroupName
+    node_services: KafkaNodeServices,
+    request: KafkaRequest[OffsetFetchRequest],
+    group_name: GroupName,
 ) -> list[TopicPartition]:
     """Return the partitions whose offset an open transaction may still change."""
-    require_permission(request.call, DESCRIBE_GROUP, name)
-    routing = parts.native.group_coordinators
+    require_permission(request.call, DESCRIBE_GROUP, group_name)
+    routing = node_services.native.group_coordinators
     group = await routing.call(
-        name, lambda coordinator: coordinator.read(lambda state: state.groups.get(name))
+        group_name, lambda coordinator: coordinator.read(lambda state: state.groups.get(group_name))
     )
     return sorted(group.partitions_in_open_transactions()) if group is not None else []
 
 
 def _mark_offsets_unstable(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
     unstable_partitions: Sequence[TopicPartition],
     results_by_topic: _ResultsByTopic,
@@ -135,7 +150,7 @@ def _mark_offsets_unstable(
     """Set UNSTABLE_OFFSET_COMMIT for these partitions, which makes a consumer ask again."""
     unstable_results_by_topic: dict[str, dict[int, OffsetFetchResponsePartitions]] = {}
     for topic_id, partition_number in unstable_partitions:
-        topic = parts.cluster.view.topic_by_id(topic_id)
+        topic = node_services.cluster.view.topic_by_id(topic_id)
         if (
             topic
             and (of_all or topic.name in results_by_topic)
@@ -143,8 +158,8 @@ def _mark_offsets_unstable(
         ):
             result = _no_offset_result(partition_number, ErrorCode.UNSTABLE_OFFSET_COMMIT)
             unstable_results_by_topic.setdefault(topic.name, {})[partition_number] = result
-    for name, new_results in unstable_results_by_topic.items():
-        _replace_partition_results(results_by_topic, name, new_results, of_all=of_all)
+    for topic_name, new_results in unstable_results_by_topic.items():
+        _replace_partition_results(results_by_topic, topic_name, new_results, of_all=of_all)
 
 
 def _replace_partition_results(
@@ -163,12 +178,13 @@ def _replace_partition_results(
     }
     merged_results = existing_results | new_results
     results_by_topic[topic] = [
-        merged_results[number] for number in (merged_results if of_all else existing_results)
+        merged_results[partition_number]
+        for partition_number in (merged_results if of_all else existing_results)
     ]
 
 
 def _add_negative_offsets(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
     group: Group,
     results_by_topic: _ResultsByTopic,
@@ -180,12 +196,14 @@ def _add_negative_offsets(
     The other results come from the native FetchOffsets call, which omits negative offsets.
     """
     for topic_id, commits in group.commits.items():
-        topic = parts.cluster.view.topic_by_id(topic_id)
+        topic = node_services.cluster.view.topic_by_id(topic_id)
         if topic is None or not (of_all or topic.name in results_by_topic):
             continue
         negative_results = {
-            int(number): OffsetFetchResponsePartitions(number, offset, metadata=commit.metadata)
-            for number, commit in commits.items()
+            int(partition_number): OffsetFetchResponsePartitions(
+                partition_number, offset, metadata=commit.metadata
+            )
+            for partition_number, commit in commits.items()
             if (offset := commit.negative_offset)
         }
         if negative_results and request.call.permit.allows(topic.name):
@@ -195,23 +213,23 @@ def _add_negative_offsets(
 
 
 async def _offsets_of_all_topics(
-    parts: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest], name: str
+    node_services: KafkaNodeServices, request: KafkaRequest[OffsetFetchRequest], group_name: str
 ) -> _ResultsByTopic:
     results_by_topic: _ResultsByTopic = {}
-    for (topic_id, _), result in (await _read_committed_offsets(request, name, [])).items():
-        if topic := parts.cluster.view.topic_by_id(topic_id):
+    for (topic_id, _), result in (await _read_committed_offsets(request, group_name, [])).items():
+        if topic := node_services.cluster.view.topic_by_id(topic_id):
             results_by_topic.setdefault(topic.name, []).append(result)
     return results_by_topic
 
 
 async def _offsets_of_named_topics(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[OffsetFetchRequest],
-    name: str,
+    group_name: str,
     partitions_by_topic: dict[str, list[int]],
 ) -> _ResultsByTopic:
     lookups_by_topic = {
-        topic: find_partitions(parts, request.call, topic, partition_numbers)
+        topic: find_partitions(node_services, request.call, topic, partition_numbers)
         for topic, partition_numbers in partitions_by_topic.items()
     }
     known_partitions = [
@@ -220,13 +238,15 @@ async def _offsets_of_named_topics(
         for partition in lookups.values()
         if isinstance(partition, TopicPartition)
     ]
-    committed_offsets = await _read_committed_offsets(request, name, known_partitions)
+    committed_offsets = await _read_committed_offsets(request, group_name, known_partitions)
 
-    def answer(number: int, partition: TopicPartition | ErrorCode) -> OffsetFetchResponsePartitions:
+    def answer(
+        partition_number: int, partition: TopicPartition | ErrorCode
+    ) -> OffsetFetchResponsePartitions:
         if isinstance(partition, TopicPartition):
-            return committed_offsets.get(partition) or _no_offset_result(number)
+            return committed_offsets.get(partition) or _no_offset_result(partition_number)
         is_unknown = partition is ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        return _no_offset_result(number, ErrorCode.NONE if is_unknown else partition)
+        return _no_offset_result(partition_number, ErrorCode.NONE if is_unknown else partition)
 
     return {
         topic: [answer(*lookup) for lookup in lookups.items()]
@@ -235,10 +255,12 @@ async def _offsets_of_named_topics(
 
 
 async def _read_committed_offsets(
-    request: KafkaRequest[OffsetFetchRequest], name: str, partitions: list[TopicPartition]
+    request: KafkaRequest[OffsetFetchRequest], group_name: str, partitions: list[TopicPartition]
 ) -> dict[tuple[int, int], OffsetFetchResponsePartitions]:
     """Return the committed offsets of these partitions, or of all if the list is empty."""
-    native_request = pb.FetchOffsetsRequest(group=name, partitions=partitions_to_proto(partitions))
+    native_request = pb.FetchOffsetsRequest(
+        group=group_name, partitions=partitions_to_proto(partitions)
+    )
     results_by_partition = {}
     while True:
         page = await request.call_native("FetchOffsets", native_request, pb.FetchOffsetsResponse)
@@ -252,6 +274,6 @@ async def _read_committed_offsets(
 
 
 def _no_offset_result(
-    number: int, code: ErrorCode = ErrorCode.NONE
+    partition_number: int, error_code: ErrorCode = ErrorCode.NONE
 ) -> OffsetFetchResponsePartitions:
-    return OffsetFetchResponsePartitions(number, -1, metadata="", error_code=code)
+    return OffsetFetchResponsePartitions(partition_number, -1, metadata="", error_code=error_code)

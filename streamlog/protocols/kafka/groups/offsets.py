@@ -46,22 +46,25 @@ LOAD_CHECK_MS: Final = 50
 
 
 def find_partitions(
-    parts: KafkaNodeServices, call: IncomingCall, name: str, numbers: list[int]
+    node_services: KafkaNodeServices,
+    call: IncomingCall,
+    topic_name: str,
+    partition_numbers: list[int],
 ) -> dict[int, TopicPartition | ErrorCode]:
     """Look up partitions of a topic by number.
 
     A number maps to a Kafka error code if the partition is unknown or the caller lacks permission.
     """
     try:
-        call.permit.require(name)
+        call.permit.require(topic_name)
     except StreamlogError as error:
-        return dict.fromkeys(numbers, kafka_error_code(error))
-    topic = None if is_internal(name) else parts.cluster.view.topic(name)
+        return dict.fromkeys(partition_numbers, kafka_error_code(error))
+    topic = None if is_internal(topic_name) else node_services.cluster.view.topic(topic_name)
     return {
-        number: TopicPartition(TopicId(topic.topic_id), PartitionNumber(number))
-        if topic is not None and 0 <= number < len(topic.partitions)
+        partition_number: TopicPartition(TopicId(topic.topic_id), PartitionNumber(partition_number))
+        if topic is not None and 0 <= partition_number < len(topic.partitions)
         else ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
-        for number in numbers
+        for partition_number in partition_numbers
     }
 
 
@@ -77,9 +80,9 @@ async def commit_offsets(
     if not offsets:
         return _commit_response(request.body, ErrorCode.NONE, errors_by_partition)
     user = request.call.principal.user
-    outcome = "UNKNOWN"  # A cancelled request may still take effect.
+    audit_outcome = "UNKNOWN"  # A cancelled request may still take effect.
     try:
-        code, outcome = await _commit_at_coordinator(
+        error_code, audit_outcome = await _commit_at_coordinator(
             parts, located_coordinator, request.body, tuple(offsets), user
         )
     finally:
@@ -91,13 +94,13 @@ async def commit_offsets(
                 if (topic.name, partition.partition_index) not in errors_by_partition
             }
             request.reset_audit.record_commit(
-                request.call, request.body.group_id, committed_offsets, outcome
+                request.call, request.body.group_id, committed_offsets, audit_outcome
             )
-    return _commit_response(request.body, code, errors_by_partition)
+    return _commit_response(request.body, error_code, errors_by_partition)
 
 
 def parse_offsets(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     call: IncomingCall,
     topics: Sequence[OffsetCommitRequestTopic] | Sequence[TxnOffsetCommitRequestTopic],
 ) -> tuple[list[OffsetToCommit], dict[tuple[str, int], ErrorCode]]:
@@ -109,7 +112,7 @@ def parse_offsets(
             partition.partition_index: partition for partition in topic.partitions
         }
         for partition_number, partition_or_error in find_partitions(
-            parts, call, topic.name, [*requests_by_partition]
+            node_services, call, topic.name, [*requests_by_partition]
         ).items():
             offset = requests_by_partition[partition_number].committed_offset
             metadata = requests_by_partition[partition_number].committed_metadata or ""
@@ -120,23 +123,25 @@ def parse_offsets(
                     ErrorCode.OFFSET_METADATA_TOO_LARGE
                 )
             else:
-                term = min(NO_POSITION_TERM - offset, POSITION_MAX) if offset < 0 else 0
-                position = CommittedOffset(max(offset, 0))
+                negative_offset_as_term = (
+                    min(NO_POSITION_TERM - offset, POSITION_MAX) if offset < 0 else 0
+                )
+                committed_offset = CommittedOffset(max(offset, 0))
                 offsets[partition_or_error] = OffsetToCommit(
-                    partition_or_error, position, term, metadata
+                    partition_or_error, committed_offset, negative_offset_as_term, metadata
                 )
     return list(offsets.values()), errors_by_partition
 
 
 async def wait_for_loaded_coordinator(
-    parts: KafkaNodeServices, group_name: str
+    node_services: KafkaNodeServices, group_name: str
 ) -> LocatedCoordinator[GroupCoordinator]:
     """Find a group's coordinator, and wait while a newly elected one loads its state.
 
     Clients learn of a coordinator as soon as it is elected, and librdkafka's admin client asks it
     only once. Raises as `CoordinatorRouting.find_coordinator` does.
     """
-    routing = parts.native.group_coordinators
+    routing = node_services.native.group_coordinators
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
         if (
             located_coordinator := await routing.find_coordinator(group_name)
@@ -147,7 +152,7 @@ async def wait_for_loaded_coordinator(
 
 
 async def _commit_at_coordinator(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     located_coordinator: LocatedCoordinator[GroupCoordinator],
     body: OffsetCommitRequest,
     offsets: tuple[OffsetToCommit, ...],
@@ -159,21 +164,23 @@ async def _commit_at_coordinator(
     )
     group_name, member_id, _, epoch = caller
     coordinator = located_coordinator.coordinator
-    now_ms = parts.clock.wall_ms()
+    now_ms = node_services.clock.wall_ms()
     is_classic = False
     try:
         if epoch < 0:
             await coordinator.commit_as_non_member(group_name, offsets, user)
         elif (group := coordinator.state.groups.get(group_name)) and group.protocol_type:
-            is_classic, catalog = True, parts.consumer_groups.catalogs.current()
+            is_classic, catalog = True, node_services.consumer_groups.catalogs.current()
             await classic.commit(coordinator, ClassicCommit(caller, offsets, catalog, now_ms))
         else:
             await coordinator.leader_state().commits.add(
                 CommitOffsets(group_name, member_id, epoch, offsets, now_ms)
             )
     except Exception as failure:
-        error = parts.native.group_coordinators.translate_error(located_coordinator, failure)
-        parts.counters.count_error("Kafka/OffsetCommit", error.reason.name)
+        error = node_services.native.group_coordinators.translate_error(
+            located_coordinator, failure
+        )
+        node_services.counters.count_error("Kafka/OffsetCommit", error.reason.name)
         # Not STALE_MEMBER_EPOCH: clients would retry, and the partition is another member's.
         if not is_classic and error.reason in (Reason.GROUP_NOT_EMPTY, Reason.STALE_MEMBER_EPOCH):
             return ErrorCode.UNKNOWN_MEMBER_ID, error.reason.name
@@ -190,23 +197,24 @@ def commit_error_response(
 
 def _commit_response(
     body: OffsetCommitRequest,
-    code: ErrorCode,
+    error_code: ErrorCode,
     errors_by_partition: dict[tuple[str, int], ErrorCode],
 ) -> OffsetCommitResponse:
     topics = []
     for topic in body.topics:
         partitions = [
             OffsetCommitResponsePartition(
-                number, errors_by_partition.get((topic.name, number), code)
+                partition_number,
+                errors_by_partition.get((topic.name, partition_number), error_code),
             )
-            for number in (partition.partition_index for partition in topic.partitions)
+            for partition_number in (partition.partition_index for partition in topic.partitions)
         ]
         topics.append(OffsetCommitResponseTopic(topic.name, partitions))
     return OffsetCommitResponse(topics=topics)
 
 
 async def delete_offsets(
-    parts: KafkaNodeServices, request: KafkaRequest[OffsetDeleteRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[OffsetDeleteRequest]
 ) -> OffsetDeleteResponse:
     """Handle OffsetDelete, which deletes a group's committed offsets.
 
@@ -215,10 +223,14 @@ async def delete_offsets(
     topics = []
     for topic in request.body.topics:
         partition_numbers = [partition.partition_index for partition in topic.partitions]
-        lookups = find_partitions(parts, request.call, topic.name, partition_numbers)
-        code = ErrorCode.NONE
+        partitions_or_errors = find_partitions(
+            node_services, request.call, topic.name, partition_numbers
+        )
+        error_code = ErrorCode.NONE
         if known_partitions := partitions_to_proto(
-            partition for partition in lookups.values() if isinstance(partition, TopicPartition)
+            partition
+            for partition in partitions_or_errors.values()
+            if isinstance(partition, TopicPartition)
         ):
             native_request = pb.DeleteOffsetsRequest(
                 group=request.body.group_id, partitions=known_partitions
@@ -228,10 +240,13 @@ async def delete_offsets(
             except StreamlogError as error:
                 if error.reason is not Reason.GROUP_SUBSCRIBED:
                     raise
-                code = kafka_error_code(error)
+                error_code = kafka_error_code(error)
         partitions = [
-            OffsetDeleteResponsePartition(number, lookup if isinstance(lookup, ErrorCode) else code)
-            for number, lookup in lookups.items()
+            OffsetDeleteResponsePartition(
+                partition_number,
+                partition_or_error if isinstance(partition_or_error, ErrorCode) else error_code,
+            )
+            for partition_number, partition_or_error in partitions_or_errors.items()
         ]
         topics.append(OffsetDeleteResponseTopic(topic.name, partitions))
     return OffsetDeleteResponse(topics=topics)

@@ -14,9 +14,15 @@ from typing import Final
 from replication.ports import Clock, IncomingCall
 
 AUDITED_COMMITS_PER_SERIES: Final = 3
-"""The number of commits at the start of a series that are audited."""
+"""How many of a connection's consecutive offset commits from outside a group are always audited.
+
+They may be offset resets. Later commits of the series are audited only if they move an offset back.
+"""
 SERIES_GAP_MS: Final = 60_000
-"""A commit after a longer pause begins a new series."""
+"""The longest pause between two offset commits on a connection that count as one series.
+
+After a longer pause, the next commits are written to the audit log again as possible offset resets.
+"""
 
 Offsets = Mapping[tuple[str, int], int]
 """Offsets by topic name and partition."""
@@ -34,12 +40,17 @@ class OffsetResetAudit:
         self._write_audit_entry = write
         self._clock = clock
         self._last_group_and_outcome = ("", "")
-        """The group and the outcome that the commits of the present series share."""
+        """The consumer group and the outcome, such as "OK", of the connection's last offset commit.
+
+        A commit with another group or outcome begins a new series, whose first commits are audited.
+        """
         self._consecutive_commit_count = 0
         self._last_commit_ms = -math.inf
         self._last_committed_offsets: dict[tuple[str, int], int] = {}
 
-    def record_commit(self, call: IncomingCall, group: str, offsets: Offsets, outcome: str) -> None:
+    def record_commit(
+        self, call: IncomingCall, group_name: str, offsets: Offsets, outcome: str
+    ) -> None:
         """Note a finished offset commit, and write it to the audit log if it may be an offset reset.
 
         That is the case if it moves an offset backward, or is among the first few commits of a series.
@@ -47,10 +58,10 @@ class OffsetResetAudit:
         """
         now_ms = self._clock.monotonic_ms()
         if (
-            self._last_group_and_outcome != (group, outcome)
+            self._last_group_and_outcome != (group_name, outcome)
             or now_ms - self._last_commit_ms > SERIES_GAP_MS
         ):
-            self._last_group_and_outcome = (group, outcome)
+            self._last_group_and_outcome = (group_name, outcome)
             self._consecutive_commit_count = 0
             self._last_committed_offsets = {}
         is_rewind = any(
@@ -62,7 +73,7 @@ class OffsetResetAudit:
         self._last_committed_offsets.update(offsets)
         if is_rewind or self._consecutive_commit_count <= AUDITED_COMMITS_PER_SERIES:
             offset_entries = [
-                {"topic": topic, "partition": number, "offset": offset}
-                for (topic, number), offset in offsets.items()
+                {"topic": topic, "partition": partition_number, "offset": offset}
+                for (topic, partition_number), offset in offsets.items()
             ]
-            self._write_audit_entry(call, {"group": group, "offsets": offset_entries}, outcome)
+            self._write_audit_entry(call, {"group": group_name, "offsets": offset_entries}, outcome)

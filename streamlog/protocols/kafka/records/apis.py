@@ -14,9 +14,11 @@ from streamlog.protocols.kafka.records.produce import KafkaProduceHandler
 from streamlog.protocols.kafka.records.versions import fetch_any_version
 
 
-def apis(parts: KafkaNodeServices) -> list[AnyApi]:
+def apis(node_services: KafkaNodeServices) -> list[AnyApi]:
     return [
-        KafkaApi(ProduceRequest, KafkaProduceHandler(parts).produce),
-        KafkaApi(FetchRequest, partial(fetch_any_version, parts, partial(fetch, parts))),
-        KafkaApi(ListOffsetsRequest, partial(list_offsets, parts)),
+        KafkaApi(ProduceRequest, KafkaProduceHandler(node_services).produce),
+        KafkaApi(
+            FetchRequest, partial(fetch_any_version, node_services, partial(fetch, node_services))
+        ),
+        KafkaApi(ListOffsetsRequest, partial(list_offsets, node_services)),
     ]

@@ -46,7 +46,10 @@ _ABORT_RECORD: Final = bytes.fromhex("20 00 00 00 08 00000000 0c 000000000000 00
 """The one record of Kafka's abort marker, whose key and value are all zeros."""
 _MAGIC: Final = 2
 _LOG_OVERHEAD_BYTES: Final = 12
-"""The size of the base offset and the length, which a batch's length does not include."""
+"""The combined size of a Kafka batch's first two fields, its base offset and its length.
+
+The value of the length field does not include these bytes.
+"""
 _HEADER_OUTSIDE_CRC: Final = struct.Struct(">qiibI")
 _HEADER_UNDER_CRC: Final = struct.Struct(">HiqqqhiI")
 HEADER_BYTES: Final = _HEADER_OUTSIDE_CRC.size + _HEADER_UNDER_CRC.size
@@ -81,22 +84,24 @@ class KafkaBatchRun(NamedTuple):
 
 
 def convert_to_kafka_batches(
-    frames: bytes, position: int, room_bytes: int, *, takes_first: bool, frames_max: int
+    frames: bytes, byte_position: int, room_bytes: int, *, takes_first: bool, frames_max: int
 ) -> KafkaBatchRun:
-    """Convert stored batches, from byte `position` of `frames`, to Kafka's wire format.
+    """Convert stored batches, from byte `byte_position` of `frames`, to Kafka's wire format.
 
     The caller must have verified their checksums. Control entries are skipped. The conversion stops at a
     batch in the native format, after `frames_max` frames, or before the total would exceed `room_bytes`.
     With `takes_first`, the first batch is included whatever its size.
     """
-    if (codec := compiled_frames.codec) and (
-        fields := codec.kafka_batches(frames, position, room_bytes, takes_first, frames_max)
+    if (compiled_codec := compiled_frames.codec) and (
+        compiled_result := compiled_codec.kafka_batches(
+            frames, byte_position, room_bytes, takes_first, frames_max
+        )
     ):
-        return KafkaBatchRun(*fields)
+        return KafkaBatchRun(*compiled_result)
     chunks: list[bytes] = []
-    count = end_offset = records = left_out_bytes = 0
-    while position < len(frames) and count < frames_max:
-        header = read_header(frames, position)
+    frame_count = end_offset = record_count = left_out_bytes = 0
+    while byte_position < len(frames) and frame_count < frames_max:
+        header = read_header(frames, byte_position)
         if not header.format_and_flags & CONTROL:
             if header.format_and_flags & VERSION_MASK != KAFKA_FORMAT_VERSION:
                 break
@@ -104,14 +109,16 @@ def convert_to_kafka_batches(
             if (room_bytes := room_bytes - size_bytes) < 0 and (chunks or not takes_first):
                 left_out_bytes = size_bytes
                 break
-            begin = position + PREFIX_BYTES
-            payload = frames[begin : begin + header.payload_bytes]
+            payload_start = byte_position + PREFIX_BYTES
+            payload = frames[payload_start : payload_start + header.payload_bytes]
             chunks += build_kafka_batch_header(header, payload), payload
-            records += header.record_count
+            record_count += header.record_count
         end_offset = header.base_offset + header.last_offset_delta + 1
-        position += header.frame_bytes
-        count += 1
-    return KafkaBatchRun(b"".join(chunks), position, count, end_offset, records, left_out_bytes)
+        byte_position += header.frame_bytes
+        frame_count += 1
+    return KafkaBatchRun(
+        b"".join(chunks), byte_position, frame_count, end_offset, record_count, left_out_bytes
+    )
 
 
 def build_kafka_batch_header(header: BatchHeader, payload: bytes) -> bytes:
@@ -133,18 +140,18 @@ def build_kafka_batch_header(header: BatchHeader, payload: bytes) -> bytes:
 
 
 def build_batch(
-    base_offset: int, times_ms: Sequence[int], records: bytes, *, gzip: bool = False
+    base_offset: int, timestamps_ms: Sequence[int], records: bytes, *, gzip: bool = False
 ) -> bytes:
     """Build a Kafka batch from encoded records and their timestamps.
 
     The records' timestamp deltas count from the first timestamp. With `gzip`, they are compressed here.
     """
-    record_count = len(times_ms)
+    record_count = len(timestamps_ms)
     attributes = CODECS.index(CODEC_GZIP if gzip else CODEC_NONE)
     if gzip:
         records = zlib.compress(records, wbits=16 + zlib.MAX_WBITS)
     header_under_crc = _HEADER_UNDER_CRC.pack(
-        attributes, record_count - 1, times_ms[0], max(times_ms), -1, -1, -1, record_count
+        attributes, record_count - 1, timestamps_ms[0], max(timestamps_ms), -1, -1, -1, record_count
     )
     return _encode_header(base_offset, header_under_crc, records) + records
 
@@ -220,11 +227,11 @@ def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDr
         first_timestamp_ms,
         _,
         producer_id,
-        epoch,
-        sequence,
+        producer_epoch,
+        base_sequence,
         record_count,
     ) = _HEADER_UNDER_CRC.unpack(header_under_crc)
-    if (codec := attributes & ~_TRANSACTIONAL) >= len(CODECS):
+    if (kafka_codec_number := attributes & ~_TRANSACTIONAL) >= len(CODECS):
         allowed_values = (
             "0 to 4, a compression, plus 16 in a transaction: no append time or control batches"
         )
@@ -235,7 +242,7 @@ def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDr
         )
     if last_offset_delta != record_count - 1:
         raise invalid_field_error("the last offset delta", last_offset_delta, f"{record_count - 1}")
-    flags = KAFKA_FORMAT_VERSION | CODECS[codec] << CODEC_SHIFT
+    flags = KAFKA_FORMAT_VERSION | CODECS[kafka_codec_number] << CODEC_SHIFT
     # The zeros are filled in when the records are checked. Keywords would double the cost.
     draft = BatchDraft(
         topic_id,
@@ -250,14 +257,14 @@ def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDr
         0,
     )
     if producer_id >= 0:
-        if epoch < 0 or sequence < 0:
+        if producer_epoch < 0 or base_sequence < 0:
             raise invalid_field_error(
-                "the producer's epoch or sequence", min(epoch, sequence), "0 or more"
+                "the producer's epoch or sequence", min(producer_epoch, base_sequence), "0 or more"
             )
         draft.format_and_flags |= HAS_PRODUCER
         draft.producer_id = producer_id
-        draft.producer_epoch = epoch
-        draft.base_sequence = sequence
+        draft.producer_epoch = producer_epoch
+        draft.base_sequence = base_sequence
     if attributes & _TRANSACTIONAL:
         if producer_id < 0:
             raise invalid_field_error(

@@ -123,10 +123,16 @@ class _FetchPoll:
                 self._remaining_response_bytes, request.record_bytes_max
             )
         self._min_bytes = 0 if self._is_over_quota else body.min_bytes
-        """The bytes to wait for. An error, a redirect or a batch that does not fit sets it to 0."""
+        """How many bytes of records the Fetch request waits for before it responds.
+
+        It becomes 0, which ends the wait, after an error, a redirect or a batch that does not fit.
+        """
         self._fetched_bytes = self._bytes_since_yield = 0
         self.has_discarded_partial_read = False
-        """Whether records were counted and then discarded, because they were too few to return."""
+        """Whether batches were read and then dropped from memory, because they were below `min_bytes`.
+
+        The request must then read its partitions again before it responds.
+        """
 
     async def run(self, wait_ms: int) -> None:
         loop = asyncio.get_running_loop()
@@ -181,21 +187,21 @@ class _FetchPoll:
         This waits until each such partition's leader has reported its current high watermark.
         """
         data_plane = self._node_services.data
-        confirmations: dict[asyncio.Future[None], None] = {}
+        watermark_poll_futures: dict[asyncio.Future[None], None] = {}
         for cursor_count, cursor in enumerate(self._cursors_to_read, start=1):
             with suppress(StreamlogError):  # `_read_partition` raises the same error again.
                 partition = data_plane.partitions.find(
                     self._resolve_topic_id(cursor), cursor.request.partition
                 )
-                if follower_watch := data_plane.racks.watch_leader_position(
+                if follower_and_poll_future := data_plane.racks.watch_leader_position(
                     partition, self._consumer_rack
                 ):
-                    cursor.follower, confirmation = follower_watch
-                    confirmations[confirmation] = None
+                    cursor.follower, watermark_poll_future = follower_and_poll_future
+                    watermark_poll_futures[watermark_poll_future] = None
             if cursor_count % PARTITIONS_PER_TURN == 0:
                 await asyncio.sleep(0)
-        for confirmation in confirmations:
-            await asyncio.shield(confirmation)
+        for watermark_poll_future in watermark_poll_futures:
+            await asyncio.shield(watermark_poll_future)
 
     def _try_redirect_to_rack_replica(
         self, partition: LocalPartition, cursor: _PartitionCursor
@@ -206,9 +212,9 @@ class _FetchPoll:
         """
         if not self._consumer_rack or cursor.size_bytes or self.has_discarded_partial_read:
             return False
-        racks = self._node_services.data.racks
+        rack_router = self._node_services.data.racks
         listener = self._call.listener
-        if node := racks.choose_redirect_node(
+        if node := rack_router.choose_redirect_node(
             partition, cursor.offset, self._consumer_rack, listener, self._follower_redirects
         ):
             cursor.redirect_node_id = node.node_id
@@ -269,15 +275,15 @@ class _FetchPoll:
 
     def _check_may_serve(self, partition: LocalPartition, cursor: _PartitionCursor) -> None:
         """Raise an error unless this node may still serve the partition, as its leader or a follower."""
-        data = self._node_services.data
+        data_plane = self._node_services.data
         follower = cursor.follower
         offset = max(cursor.offset, partition.start)
         if not (
-            data.racks.may_serve(follower, offset, self._consumer_rack)
+            data_plane.racks.may_serve(follower, offset, self._consumer_rack)
             if follower
             else partition.is_leader
         ):
-            raise data.partitions.cannot_serve_error(partition)
+            raise data_plane.partitions.cannot_serve_error(partition)
 
     async def _read_frames(
         self, partition: LocalPartition, cursor: _PartitionCursor, available_bytes: int
@@ -363,11 +369,11 @@ class _FetchPoll:
         )
 
     def _partition_response(self, cursor: _PartitionCursor) -> PartitionData:
-        answer = PartitionData(cursor.request.partition, high_watermark=-1, records=b"")
+        partition_response = PartitionData(cursor.request.partition, high_watermark=-1, records=b"")
         try:
             if cursor.partition is not None:
                 self._call.permit.require(cursor.topic_name)
-                answer.aborted_transactions = None if self._reads_uncommitted else ()
+                partition_response.aborted_transactions = None if self._reads_uncommitted else ()
             if cursor.error is not None and not cursor.chunks:  # Else the next request gets it.
                 if cursor.follower and isinstance(cursor.error, ReplicationError):
                     raise self._node_services.data.partitions.cannot_serve_error(
@@ -376,33 +382,42 @@ class _FetchPoll:
                 raise cursor.error
             assert cursor.partition is not None
             # A native member may have committed an offset behind a control entry.
-            position = min(cursor.request.fetch_offset, cursor.partition.readable_end)
-            answer.high_watermark = max(cursor.partition.data_end, position)
-            held_at = cursor.partition.open_transaction_offset
+            capped_fetch_offset = min(cursor.request.fetch_offset, cursor.partition.readable_end)
+            partition_response.high_watermark = max(cursor.partition.data_end, capped_fetch_offset)
+            open_transaction_offset = cursor.partition.open_transaction_offset
         except (StreamlogError, ReplicationError) as error:
-            answer.error_code = consumer_error_code(
+            partition_response.error_code = consumer_error_code(
                 self._node_services, "Kafka/Fetch", error, by_id=self._uses_topic_ids
             )
-            if self._consumer_rack and answer.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER:
-                answer.preferred_read_replica = self._preferred_replica_after_error(cursor)
-            return answer
+            if (
+                self._consumer_rack
+                and partition_response.error_code == ErrorCode.NOT_LEADER_OR_FOLLOWER
+            ):
+                partition_response.preferred_read_replica = self._preferred_replica_after_error(
+                    cursor
+                )
+            return partition_response
         if cursor.follower:
-            position = min(cursor.request.fetch_offset, cursor.follower.end)
-            answer.high_watermark = max(answer.high_watermark, cursor.follower.data_end, position)
-        answer.preferred_read_replica = cursor.redirect_node_id or -1
-        answer.log_start_offset = cursor.data_start
-        answer.last_stable_offset = answer.high_watermark
-        if held_at is not None:
-            answer.last_stable_offset = min(answer.high_watermark, held_at)
+            capped_fetch_offset = min(cursor.request.fetch_offset, cursor.follower.end)
+            partition_response.high_watermark = max(
+                partition_response.high_watermark, cursor.follower.data_end, capped_fetch_offset
+            )
+        partition_response.preferred_read_replica = cursor.redirect_node_id or -1
+        partition_response.log_start_offset = cursor.data_start
+        partition_response.last_stable_offset = partition_response.high_watermark
+        if open_transaction_offset is not None:
+            partition_response.last_stable_offset = min(
+                partition_response.high_watermark, open_transaction_offset
+            )
         if cursor.chunks:
             if not self._reads_uncommitted:
                 cursor.chunks[-1] = replace_empty_last_batch(cursor.chunks[-1])
-            answer.records = b"".join(cursor.chunks)
+            partition_response.records = b"".join(cursor.chunks)
             counters = self._node_services.counters.topic(cursor.partition.topic_id)
             counters.count_fetched(
                 cursor.record_count, cursor.size_bytes, as_follower=bool(cursor.follower)
             )
-        return answer
+        return partition_response
 
     def _preferred_replica_after_error(self, cursor: _PartitionCursor) -> int:
         """Return the `preferred_read_replica` to send with a NOT_LEADER_OR_FOLLOWER error.

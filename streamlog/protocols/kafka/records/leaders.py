@@ -19,25 +19,25 @@ _CODES_KEPT_FOR_CONSUMERS: Final = (
 )
 
 
-def find_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
+def find_topic(node_services: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
     """Return the named topic, or raise UNKNOWN_TOPIC.
 
     A caller without permission gets PERMISSION_DENIED, whether the topic exists or not.
     """
     call.permit.require(name)
-    if (topic := parts.cluster.view.topic(name)) is None:
+    if (topic := node_services.cluster.view.topic(name)) is None:
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {name[:249]!r}")
     return topic
 
 
-def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
+def find_readable_topic(node_services: KafkaNodeServices, call: IncomingCall, name: str) -> Topic:
     """Return a topic for a Fetch request. Raises as `find_topic` does, and refuses internal topics.
 
     Lag monitors would decode `__consumer_offsets` in Kafka's format, and misread streamlog's. The
     refusal is PERMISSION_DENIED, because that is the only Fetch error that every client reports instead
     of retrying.
     """
-    topic = find_topic(parts, call, name)
+    topic = find_topic(node_services, call, name)
     if is_internal(name):
         error_message = (
             f"the internal topic {name} is not in Kafka's format: read it with a native client"
@@ -47,25 +47,27 @@ def find_readable_topic(parts: KafkaNodeServices, call: IncomingCall, name: str)
 
 
 def find_partition_as_leader(
-    parts: KafkaNodeServices, call: IncomingCall, name: str, number: int
+    node_services: KafkaNodeServices, call: IncomingCall, topic_name: str, partition_number: int
 ) -> LocalPartition:
     """Return a partition by topic name and number, if this node leads it.
 
     Raises StreamlogError if the caller lacks permission, if the partition is unknown, or if this node
     is not its leader.
     """
-    return parts.data.partitions.find_leader_in_topic(find_topic(parts, call, name), number)
+    return node_services.data.partitions.find_leader_in_topic(
+        find_topic(node_services, call, topic_name), partition_number
+    )
 
 
 def consumer_error_code(
-    parts: KafkaNodeServices, method: str, failure: Exception, *, by_id: bool = False
+    node_services: KafkaNodeServices, method: str, failure: Exception, *, by_id: bool = False
 ) -> ErrorCode:
     """Count an error in the metrics, and return the Kafka code that a consumer should get for it.
 
     Most temporary errors become NOT_LEADER_OR_FOLLOWER, because consumers retry only a few codes.
     """
     error = to_streamlog_error(failure)
-    parts.counters.count_error(method, error.reason.name)
+    node_services.counters.count_error(method, error.reason.name)
     if by_id and error.reason is Reason.UNKNOWN_TOPIC:
         return ErrorCode.UNKNOWN_TOPIC_ID
     return error_code_for_leader_retry(error, *_CODES_KEPT_FOR_CONSUMERS)

@@ -45,7 +45,7 @@ def message_set_to_batch(message_set: bytes) -> bytes:
 
     If any message was compressed, the batch uses gzip, which every client can read.
     """
-    times_ms: list[int] = []
+    timestamps_ms: list[int] = []
     records = bytearray()
     remaining_bytes = RECORDS_BYTES_MAX
     for outer_message in _parse_messages(message_set):
@@ -57,14 +57,16 @@ def message_set_to_batch(message_set: bytes) -> bytes:
             messages = _parse_messages(decompressed_set)
             remaining_bytes = max(remaining_bytes - len(decompressed_set), 1)
         for codec, timestamp_ms, key, value in messages:
-            if codec != CODEC_NONE or len(times_ms) == KAFKA_RECORDS_PER_BATCH_MAX:
+            if codec != CODEC_NONE or len(timestamps_ms) == KAFKA_RECORDS_PER_BATCH_MAX:
                 raise MalformedPayload("the messages are compressed twice, or are too many")
-            times_ms.append(timestamp_ms)
-            record = KafkaRecord(len(times_ms) - 1, timestamp_ms - times_ms[0], key, value, [])
+            timestamps_ms.append(timestamp_ms)
+            record = KafkaRecord(
+                len(timestamps_ms) - 1, timestamp_ms - timestamps_ms[0], key, value, []
+            )
             records += encode_kafka_record(record)
-    if not times_ms:
+    if not timestamps_ms:
         raise MalformedPayload("the message set is empty")
-    return build_batch(0, times_ms, bytes(records), gzip=remaining_bytes < RECORDS_BYTES_MAX)
+    return build_batch(0, timestamps_ms, bytes(records), gzip=remaining_bytes < RECORDS_BYTES_MAX)
 
 
 def batch_to_messages(

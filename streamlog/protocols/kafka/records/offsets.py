@@ -95,11 +95,14 @@ async def _find_offset_and_timestamp(
     if timestamp_ms == MAX_TIMESTAMP:
         return await partition.newest_record() or (NOT_FOUND, NOT_FOUND)
     if timestamp_ms == LATEST_TIERED:
-        end = partition.log.records.last_cleaning_order.tier_end
-        return end - 1 if end > partition.first_offset() else NOT_FOUND, NOT_FOUND
+        tier_end_offset = partition.log.records.last_cleaning_order.tier_end
+        return (
+            tier_end_offset - 1 if tier_end_offset > partition.first_offset() else NOT_FOUND,
+            NOT_FOUND,
+        )
     if timestamp_ms < 0:
         raise StreamlogError(
             Reason.UNSUPPORTED_VERSION, f"timestamp is {timestamp_ms}, it must be -5 or more"
         )
-    offset, found_ms = await partition.offset_for_timestamp(timestamp_ms)
-    return (NOT_FOUND, NOT_FOUND) if found_ms is None else (offset, found_ms)
+    offset, record_timestamp_ms = await partition.offset_for_timestamp(timestamp_ms)
+    return (NOT_FOUND, NOT_FOUND) if record_timestamp_ms is None else (offset, record_timestamp_ms)

@@ -1,11 +1,12 @@
-"""Serves Produce.
+"""Serves Kafka's Produce requests by appending their batches to the partitions' logs.
 
 Invariants:
 - A connection's batches are appended in their order of arrival. Only the waits for commits overlap.
 - Whatever `acks` says, success is reported only after a majority has fsynced the batch.
-- A batch that may still be stored gets REQUEST_TIMED_OUT, which means that to every client.
+- A batch that may still be stored gets REQUEST_TIMED_OUT, which every client treats as an unknown
+  outcome.
 - A batch that a quota refuses gets NOT_ENOUGH_REPLICAS. Every client retries that code, and knows
-  that nothing was stored. Few would after THROTTLING_QUOTA_EXCEEDED.
+  that nothing was stored. Few would retry after THROTTLING_QUOTA_EXCEEDED.
 """
 
 from __future__ import annotations
@@ -70,7 +71,11 @@ BatchResult = PartitionProduceResponse
 BatchEntry = tuple[str, bytes, BatchResult]
 """A topic's name, a batch, and the batch's part of the response."""
 SequenceKey = tuple[str, int, int, int, int]
-"""A connection, a producer id, a topic id, a partition and a sequence number."""
+"""Identifies an idempotent producer's batch by its sequence number.
+
+The parts are the connection's peer address, the producer id, the topic id, the partition number and
+the sequence number.
+"""
 
 
 class _PendingProduceResponse(DeferredResponse):
@@ -86,7 +91,10 @@ class _PendingProduceResponse(DeferredResponse):
         self._reserved_bytes = 0
         self.topics: list[TopicProduceResponse] = []
         self.pending_batches = 1
-        """The number of batches that wait for their commit, plus 1 until the last one is appended."""
+        """The number of this request's batches that wait for their commit.
+
+        It is one higher until all batches are appended, so that the response cannot complete too early.
+        """
 
     async def reserve_memory(self, size_bytes: int) -> None:
         """Reserve memory for the request's batches in the node's produce budget, waiting for room.
@@ -120,33 +128,43 @@ class KafkaProduceHandler:
     def __init__(self, parts: KafkaNodeServices) -> None:
         self._node_services = parts
         self._unacknowledged_batch_results: dict[SequenceKey, BatchResult] = {}
-        """The results of unacknowledged idempotent batches, by the sequence of the batch to follow."""
+        """The results of idempotent batches that have not been acknowledged as stored.
+
+        Each is keyed by the sequence number that the producer's next batch will have, so that this batch
+        can look up whether its predecessor failed.
+        """
 
     async def produce(self, request: KafkaRequest[ProduceRequest]) -> DeferredResponse:
         """Append a Produce request's batches, and return a response that completes when they commit.
 
         Each batch succeeds or fails independently.
         """
-        parts = self._node_services
-        received_ms = parts.clock.monotonic_ms()
+        node_services = self._node_services
+        received_ms = node_services.clock.monotonic_ms()
         if request.version < PRODUCE_BATCHES_SINCE_VERSION:
-            await convert_message_sets(parts, request)
+            await convert_message_sets(node_services, request)
         user = request.call.principal.user
-        pending_response = _PendingProduceResponse(request.body, parts.data.produce_budget, user)
-        entries, size_bytes = self._collect_batches_to_append(request, pending_response)
-        if entries:
+        pending_response = _PendingProduceResponse(
+            request.body, node_services.data.produce_budget, user
+        )
+        batch_entries, size_bytes = self._collect_batches_to_append(request, pending_response)
+        if batch_entries:
             await pending_response.reserve_memory(size_bytes)
         try:
-            refusals = (
-                await self._open_transaction_in_partitions(request, entries)
+            errors_by_batch_number = (
+                await self._open_transaction_in_partitions(request, batch_entries)
                 if request.body.transactional_id
                 else {}
             )
-            for count, entry in enumerate(entries, start=1):
+            for batch_number, entry in enumerate(batch_entries, start=1):
                 await self._append_batch(
-                    request, entry, pending_response, received_ms, refusals.get(count)
+                    request,
+                    entry,
+                    pending_response,
+                    received_ms,
+                    errors_by_batch_number.get(batch_number),
                 )
-                if count % ENTRIES_PER_TURN == 0:
+                if batch_number % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
         finally:
             pending_response.finish_batch()
@@ -160,15 +178,15 @@ class KafkaProduceHandler:
         Each result starts as REQUEST_TIMED_OUT, or as the error that rejects its whole request or topic.
         The size includes an allowance for each batch's overhead in memory.
         """
-        entries: list[BatchEntry] = []
+        batch_entries: list[BatchEntry] = []
         size_bytes = 0
         request_refusal = self._error_for_whole_request(request)
         for topic in request.body.topic_data:
-            name = topic.name
+            topic_name = topic.name
             refusal = request_refusal
             if request.version >= TOPIC_IDS_SINCE_VERSION:
                 if known_topic := topic_by_uuid(self._node_services.cluster.view, topic.topic_id):
-                    name = known_topic.name
+                    topic_name = known_topic.name
                 else:
                     error_message = f"no topic has the id {topic.topic_id.hex()}"
                     refusal = ErrorCode.UNKNOWN_TOPIC_ID, error_message
@@ -179,12 +197,14 @@ class KafkaProduceHandler:
                     result := BatchResult(partition_data.index, code, -1, error_message=message)
                 )
                 if refusal is None:
-                    entries.append((name, batch := partition_data.records or b"", result))
+                    batch_entries.append(
+                        (topic_name, batch := partition_data.records or b"", result)
+                    )
                     size_bytes += len(batch) + ENTRY_OVERHEAD_BYTES
             pending_response.topics.append(
                 TopicProduceResponse(topic.name, results, topic.topic_id)
             )
-        return entries, size_bytes
+        return batch_entries, size_bytes
 
     def _error_for_whole_request(
         self, request: KafkaRequest[ProduceRequest]
@@ -206,41 +226,47 @@ class KafkaProduceHandler:
         return None
 
     async def _open_transaction_in_partitions(
-        self, request: KafkaRequest[ProduceRequest], entries: list[BatchEntry]
+        self, request: KafkaRequest[ProduceRequest], batch_entries: list[BatchEntry]
     ) -> dict[int, Exception]:
         """Make sure that the producer's transaction is open in the partition of each batch.
 
-        Return the errors, keyed by the batch's position in `entries`, counting from 1.
+        Return the errors, keyed by the batch's position in `batch_entries`, counting from 1.
         """
-        parts = self._node_services
-        refusals = dict[int, Exception]()
-        name = request.body.transactional_id or ""
-        adds_itself = request.version >= IMPLICIT_ADD_SINCE_VERSION
+        node_services = self._node_services
+        errors_by_batch_number = dict[int, Exception]()
+        transactional_id = request.body.transactional_id or ""
+        adds_partitions_implicitly = request.version >= IMPLICIT_ADD_SINCE_VERSION
 
-        async def admit(number: int, partition: LocalPartition, writer: TransactionWriter) -> None:
+        async def admit(
+            batch_number: int, partition: LocalPartition, writer: TransactionWriter
+        ) -> None:
             try:
-                await parts.transactions.writes.admit(partition, writer)
+                await node_services.transactions.writes.admit(partition, writer)
             except (StreamlogError, ReplicationError, TimeoutError) as error:
-                refusals[number] = error
+                errors_by_batch_number[batch_number] = error
 
         admissions = []
-        for number, (topic_name, batch, answer) in enumerate(entries, start=1):
+        for number, (topic_name, batch, batch_result) in enumerate(batch_entries, start=1):
             if (
                 request.quota_error is not None
                 or (producer := transactional_producer_of(batch)) is None
             ):
                 continue
             try:
-                writable_config(topic := find_topic(parts, request.call, topic_name))
-                partition = parts.data.partitions.find_leader_in_topic(topic, answer.index)
-                if not partition.transactions.is_open(name, *producer):
-                    writer = TransactionWriter(name, Producer(*producer), adds_itself)
+                writable_config(topic := find_topic(node_services, request.call, topic_name))
+                partition = node_services.data.partitions.find_leader_in_topic(
+                    topic, batch_result.index
+                )
+                if not partition.transactions.is_open(transactional_id, *producer):
+                    writer = TransactionWriter(
+                        transactional_id, Producer(*producer), adds_partitions_implicitly
+                    )
                     admissions.append(admit(number, partition, writer))
             except (StreamlogError, ReplicationError) as error:
-                refusals[number] = error
+                errors_by_batch_number[number] = error
         if admissions:
             await (admissions[0] if len(admissions) == 1 else asyncio.gather(*admissions))
-        return refusals
+        return errors_by_batch_number
 
     async def _append_batch(
         self,
@@ -254,17 +280,17 @@ class KafkaProduceHandler:
 
         This does not wait for the commit. A callback fills in the batch's result later.
         """
-        parts, call, (name, batch, result) = self._node_services, request.call, entry
+        node_services, call, (topic_name, batch, result) = self._node_services, request.call, entry
         previous_result = next_sequence_key = None
         try:
-            topic = find_topic(parts, call, name)
+            topic = find_topic(node_services, call, topic_name)
             config = writable_config(topic)
             draft = parse_produced_batch(batch, topic.topic_id, result.index)
             if draft.has_producer:
                 previous_result, next_sequence_key = self._link_to_previous_batch(
                     call, draft, result
                 )
-            partition = parts.data.partitions.find_leader_in_topic(topic, result.index)
+            partition = node_services.data.partitions.find_leader_in_topic(topic, result.index)
             if draft.format_and_flags & TRANSACTIONAL and not request.body.transactional_id:
                 error_message = (
                     "the batch is transactional, but the request has no transactional id"
@@ -273,7 +299,9 @@ class KafkaProduceHandler:
             if (refusal := request.quota_error or refusal) is not None:
                 self._set_batch_error(result, refusal)
                 return
-            pending_append = await parts.data.appender.append_kafka(partition, draft, config)
+            pending_append = await node_services.data.appender.append_kafka(
+                partition, draft, config
+            )
         except (StreamlogError, ReplicationError) as error:
             self._set_batch_error(result, error)
             is_denied = result.error_code == ErrorCode.TOPIC_AUTHORIZATION_FAILED
@@ -282,7 +310,9 @@ class KafkaProduceHandler:
             return
 
         def settle() -> None:
-            parts.counters.produce_latency_ms.add(parts.clock.monotonic_ms() - received_ms)
+            node_services.counters.produce_latency_ms.add(
+                node_services.clock.monotonic_ms() - received_ms
+            )
             result.log_start_offset = partition.start
             if pending_append.error is not None:
                 self._set_batch_error(result, pending_append.error, previous_result)
@@ -325,8 +355,8 @@ class KafkaProduceHandler:
         self._node_services.counters.count_error("Kafka/Produce", error.reason.name)
         result.error_code = _batch_error_code(error, previous_result)
         result.error_message = error.message
-        if (index := error.metadata.get("record_index")) is not None:
-            result.record_errors = [BatchIndexAndErrorMessage(int(index), error.message)]
+        if (record_index := error.metadata.get("record_index")) is not None:
+            result.record_errors = [BatchIndexAndErrorMessage(int(record_index), error.message)]
 
 
 def _batch_error_code(error: StreamlogError, previous_result: BatchResult | None) -> int:

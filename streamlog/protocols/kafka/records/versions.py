@@ -27,22 +27,24 @@ FETCH_BATCHES_SINCE_VERSION: Final = 4
 
 
 async def convert_message_sets(
-    parts: KafkaNodeServices, request: KafkaRequest[ProduceRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[ProduceRequest]
 ) -> None:
     """Convert the legacy message sets in an old Produce request to record batches, in place.
 
     A malformed message set is left as it is, and is rejected when its batch is validated.
     """
     for topic in request.body.topic_data:
-        for data in topic.partition_data if request.call.permit.allows(topic.name) else ():
+        for partition_data in (
+            topic.partition_data if request.call.permit.allows(topic.name) else ()
+        ):
             with suppress(MalformedPayload):
-                data.records = await parts.worker.run(
-                    partial(message_set_to_batch, data.records or b"")
+                partition_data.records = await node_services.worker.run(
+                    partial(message_set_to_batch, partition_data.records or b"")
                 )
 
 
 async def fetch_any_version(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     fetch: Callable[[KafkaRequest[FetchRequest]], Awaitable[FetchResponse]],
     request: KafkaRequest[FetchRequest],
 ) -> FetchResponse:
@@ -55,7 +57,7 @@ async def fetch_any_version(
         if request.version >= FETCH_BATCHES_SINCE_VERSION or not any(record_batches):
             return response
         magic = int(request.version >= FETCH_TIMESTAMPS_SINCE_VERSION)
-        if not await parts.worker.run(
+        if not await node_services.worker.run(
             partial(_convert_batches_to_message_sets, request.body, response, magic)
         ):
             return response
@@ -70,7 +72,7 @@ def _convert_batches_to_message_sets(
     the client would ask for the same offset forever. In that case, this advances the request's offset and
     returns True, and the caller must fetch again.
     """
-    has_moved = False
+    has_advanced_fetch_offset = False
     remaining_bytes = max(1, min(request.max_bytes, RESPONSE_BYTES_MAX))
     for topic, topic_response in zip(request.topics, response.responses, strict=True):
         for partition_request, partition_response in zip(
@@ -99,5 +101,7 @@ def _convert_batches_to_message_sets(
                 if limit_bytes < 0:
                     break
             partition_response.records = bytes(messages)
-            has_moved |= not messages and partition_request.fetch_offset > requested_offset
-    return has_moved
+            has_advanced_fetch_offset |= (
+                not messages and partition_request.fetch_offset > requested_offset
+            )
+    return has_advanced_fetch_offset

@@ -30,7 +30,7 @@ Acknowledgement = tuple[Partition, int, int]
 
 
 async def settle_acknowledgements(
-    parts: KafkaNodeServices, request: KafkaRequest[Any], session: ShareSession
+    node_services: KafkaNodeServices, request: KafkaRequest[Any], session: ShareSession
 ) -> dict[Partition, PartitionOutcome]:
     """Apply a share consumer's acknowledgements to its queue, and return a result for each partition.
 
@@ -53,11 +53,13 @@ async def settle_acknowledgements(
     rejections: list[Acknowledgement] = []
     non_rejections: list[Acknowledgement] = []
     for acknowledgement in valid_acknowledgements:
-        _, _, kind = acknowledgement
-        (rejections if kind == REJECT else non_rejections).append(acknowledgement)
+        _, _, acknowledge_type = acknowledgement
+        (rejections if acknowledge_type == REJECT else non_rejections).append(acknowledgement)
     for acknowledgement_group in filter(None, (rejections, non_rejections)):
         try:
-            outcomes |= await _settle_in_one_call(parts, request, session, acknowledgement_group)
+            outcomes |= await _settle_in_one_call(
+                node_services, request, session, acknowledgement_group
+            )
         except Exception as failure:
             error = to_streamlog_error(failure)
             outcomes |= {
@@ -76,7 +78,7 @@ async def settle_acknowledgements(
                 release_settlement = pb.Settlement(
                     receipts=receipts, disposition=pb.DISPOSITION_RELEASE
                 )
-                await _send_settle_request(parts, request, [release_settlement])
+                await _send_settle_request(node_services, request, [release_settlement])
     return outcomes
 
 
@@ -91,16 +93,20 @@ def _validate_acknowledgements(
     end_offset = 0
     for batch in batches:
         first_offset = batch.first_offset
-        types = batch.acknowledge_types
+        acknowledge_types = batch.acknowledge_types
         offset_count = batch.last_offset - first_offset + 1
-        if first_offset < end_offset or offset_count < 1 or len(types) not in (1, offset_count):
+        if (
+            first_offset < end_offset
+            or offset_count < 1
+            or len(acknowledge_types) not in (1, offset_count)
+        ):
             error_message = (
                 "batches must be in offset order, with one acknowledge type per batch or offset"
             )
             return (ErrorCode.INVALID_REQUEST, error_message), []
         if invalid_types := [
             acknowledge_type
-            for acknowledge_type in types
+            for acknowledge_type in acknowledge_types
             if acknowledge_type not in (GAP, *_SETTLEMENT_BY_TYPE)
         ]:
             return (
@@ -111,13 +117,17 @@ def _validate_acknowledgements(
         for offset in range(first_offset, end_offset):
             if (partition, offset) not in session.receipts:
                 return _NOT_ACQUIRED_ERROR, []
-            if (kind := types[(offset - first_offset) % len(types)]) != GAP:
-                acknowledgements.append((partition, offset, kind))
+            if (
+                offset_acknowledge_type := acknowledge_types[
+                    (offset - first_offset) % len(acknowledge_types)
+                ]
+            ) != GAP:
+                acknowledgements.append((partition, offset, offset_acknowledge_type))
     return (ErrorCode.NONE, None), acknowledgements
 
 
 async def _settle_in_one_call(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[Any],
     session: ShareSession,
     acknowledgements: list[Acknowledgement],
@@ -127,8 +137,8 @@ async def _settle_in_one_call(
     Return an error for each partition in which a record's lease had already ended.
     """
     receipt_keys_by_type: dict[int, list[tuple[Partition, int]]] = {}
-    for partition, offset, kind in acknowledgements:
-        receipt_keys_by_type.setdefault(kind, []).append((partition, offset))
+    for partition, offset, acknowledge_type in acknowledgements:
+        receipt_keys_by_type.setdefault(acknowledge_type, []).append((partition, offset))
     settlements = [
         pb.Settlement(
             receipts=[session.receipts[receipt_key] for receipt_key in receipt_keys],
@@ -138,12 +148,12 @@ async def _settle_in_one_call(
         for kind, receipt_keys in receipt_keys_by_type.items()
     ]
     try:
-        results = await _send_settle_request(parts, request, settlements)
+        results = await _send_settle_request(node_services, request, settlements)
     except StreamlogError as error:
         if error.reason is not Reason.INVALID_REQUEST or REJECT not in receipt_keys_by_type:
             raise
         settlements[0].disposition = pb.DISPOSITION_ACK  # No dead.letter.topic: as in Kafka.
-        results = await _send_settle_request(parts, request, settlements)
+        results = await _send_settle_request(node_services, request, settlements)
     errors_by_partition: dict[Partition, PartitionOutcome] = {}
     ordered_receipt_keys = (
         receipt_key
@@ -158,10 +168,10 @@ async def _settle_in_one_call(
 
 
 async def _send_settle_request(
-    parts: KafkaNodeServices, request: KafkaRequest[Any], settlements: list[pb.Settlement]
+    node_services: KafkaNodeServices, request: KafkaRequest[Any], settlements: list[pb.Settlement]
 ) -> Sequence[int]:
     settle_request = pb.SettleRequest(queue=request.body.group_id, settlements=settlements)
-    answer = await parts.queues.service.forward(
+    serialized_response = await node_services.queues.service.forward(
         "Settle", request.call, settle_request.SerializeToString()
     )
-    return pb.SettleResponse.FromString(answer).results
+    return pb.SettleResponse.FromString(serialized_response).results

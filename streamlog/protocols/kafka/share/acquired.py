@@ -28,7 +28,7 @@ def encode_acquired_records(
     """
     messages_by_offset = sorted({message.offset: message for message in messages}.items())
     batches = []
-    ranges = []
+    acquired_ranges = []
     for (_, delivery_count), run_entries in groupby(
         enumerate(messages_by_offset),
         lambda entry: (entry[1][0] - entry[0], entry[1][1].deliveries),
@@ -36,18 +36,18 @@ def encode_acquired_records(
         run_messages = [message for _, (_, message) in run_entries]
         first_message = run_messages[0]
         record_set = RecordSet(records=[message.record for message in run_messages])
-        times_ms = [message.timestamp_ms for message in run_messages]
-        for record, time_ms in zip(record_set.records, times_ms, strict=True):
-            record.timestamp_delta_ms = time_ms - times_ms[0]
+        timestamps_ms = [message.timestamp_ms for message in run_messages]
+        for record, timestamp_ms in zip(record_set.records, timestamps_ms, strict=True):
+            record.timestamp_delta_ms = timestamp_ms - timestamps_ms[0]
         native_payload = record_set.SerializeToString()
         records = compiled.codec.native_to_kafka(native_payload) if compiled.codec else None
         records = records or native_to_kafka(native_payload)
-        batches.append(build_batch(first_message.offset, times_ms, records))
-        ranges.append(
+        batches.append(build_batch(first_message.offset, timestamps_ms, records))
+        acquired_ranges.append(
             AcquiredRecords(
                 first_message.offset,
                 run_messages[-1].offset,
                 min(delivery_count, DELIVERY_COUNT_MAX),
             )
         )
-    return b"".join(batches), ranges
+    return b"".join(batches), acquired_ranges

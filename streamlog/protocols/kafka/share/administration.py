@@ -138,27 +138,29 @@ class ShareGroupAdmin:
     def _topic_start_offsets(
         self,
         request: KafkaRequest[Any],
-        name: str,
-        numbers: Collection[int],
-        starts: dict[PartitionId, int],
+        topic_name: str,
+        partition_numbers: Collection[int],
+        start_offsets: dict[PartitionId, int],
     ) -> offsets.DescribeShareGroupOffsetsResponseTopic:
-        topic = self._view.topic(name)
-        code = ErrorCode.NONE
+        topic = self._view.topic(topic_name)
+        error_code = ErrorCode.NONE
         try:
-            request.call.permit.require(name)
+            request.call.permit.require(topic_name)
         except StreamlogError as error:
-            topic, code = None, kafka_error_code(error)
+            topic, error_code = None, kafka_error_code(error)
         partitions = [
             offsets.DescribeShareGroupOffsetsResponsePartition(
-                number,
-                starts.get((topic.topic_id, number), NO_OFFSET) if topic else NO_OFFSET,
+                partition_number,
+                start_offsets.get((topic.topic_id, partition_number), NO_OFFSET)
+                if topic
+                else NO_OFFSET,
                 -1,
-                code,
+                error_code,
             )
-            for number in numbers
+            for partition_number in partition_numbers
         ]
         uuid = kafka_topic_uuid(self._view, topic.topic_id) if topic else NO_UUID
-        return offsets.DescribeShareGroupOffsetsResponseTopic(name, uuid, partitions)
+        return offsets.DescribeShareGroupOffsetsResponseTopic(topic_name, uuid, partitions)
 
     async def delete_offsets(
         self, request: KafkaRequest[forget.DeleteShareGroupOffsetsRequest]

@@ -27,23 +27,27 @@ from streamlog.protocols.kafka.share.heartbeat import ShareHeartbeatHandler
 from streamlog.protocols.kafka.share.sessions import acknowledge, fetch_records
 
 
-def apis(parts: KafkaNodeServices, groups: ShareGroupAdmin) -> list[AnyApi]:
-    heartbeats = ShareHeartbeatHandler(parts, groups.directory)
+def apis(node_services: KafkaNodeServices, share_group_admin: ShareGroupAdmin) -> list[AnyApi]:
+    heartbeat_handler = ShareHeartbeatHandler(node_services, share_group_admin.directory)
     return [
-        KafkaApi(ShareGroupHeartbeatRequest, heartbeats.handle, heartbeats.error_response),
-        KafkaApi(ShareGroupDescribeRequest, groups.describe),
-        KafkaApi(DescribeShareGroupOffsetsRequest, groups.describe_offsets),
         KafkaApi(
-            DeleteShareGroupOffsetsRequest, groups.delete_offsets, delete_offsets_error_response
+            ShareGroupHeartbeatRequest, heartbeat_handler.handle, heartbeat_handler.error_response
+        ),
+        KafkaApi(ShareGroupDescribeRequest, share_group_admin.describe),
+        KafkaApi(DescribeShareGroupOffsetsRequest, share_group_admin.describe_offsets),
+        KafkaApi(
+            DeleteShareGroupOffsetsRequest,
+            share_group_admin.delete_offsets,
+            delete_offsets_error_response,
         ),
         KafkaApi(
             ShareFetchRequest,
-            partial(fetch_records, parts),
+            partial(fetch_records, node_services),
             top_level_error_builder(ShareFetchResponse),
         ),
         KafkaApi(
             ShareAcknowledgeRequest,
-            partial(acknowledge, parts),
+            partial(acknowledge, node_services),
             top_level_error_builder(ShareAcknowledgeResponse),
         ),
     ]

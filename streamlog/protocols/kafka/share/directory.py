@@ -34,12 +34,15 @@ from streamlog.queues.queue import RunningQueue
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 MEMBER_TIMEOUT_MS: Final = 45_000
-"""A member that has sent no heartbeat for this long is not listed."""
+"""How long a share group's member is still listed for admin tools after its last heartbeat."""
 LISTED_MEMBERS_MAX: Final = 1_000
 """The most members that are listed for a group. Further members work, but are not listed."""
 REPORT_TIMEOUT_MS: Final = 500
 OLDER_NODE_PAUSE_MS: Final = 60_000
-"""How long reports pause after one fails at an older coordinator, which logs each as a defect."""
+"""How long a node stops reporting share group members after a coordinator could not handle a report.
+
+A coordinator that runs an older release does not know the call, and logs each one as a defect.
+"""
 STABLE = "Stable"
 EMPTY = "Empty"
 _VERSION: Final = 1
@@ -53,21 +56,23 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
     """
 
     def __init__(self, parts: KafkaNodeServices) -> None:
-        calls = parts.data.leader_calls
-        super().__init__("share groups", parts.cluster.view, calls, parts.queues.coordinators)
+        leader_calls = parts.data.leader_calls
+        super().__init__(
+            "share groups", parts.cluster.view, leader_calls, parts.queues.coordinators
+        )
         self._clock = parts.clock
         self._reports_paused_until_ms = -inf
         self._members: WeakKeyDictionary[RunningQueue, dict[str, tuple[Member, float]]] = (
             WeakKeyDictionary()
         )
         """Each queue's members by id, with the time of their last heartbeat, oldest first."""
-        calls.register("ReportShareMember", BytesValue, self._handle_member_report)
-        calls.register("DescribeShareGroup", StringValue, self._handle_describe_group)
-        calls.register("ShareStartOffsets", StringValue, self._handle_start_offsets)
+        leader_calls.register("ReportShareMember", BytesValue, self._handle_member_report)
+        leader_calls.register("DescribeShareGroup", StringValue, self._handle_describe_group)
+        leader_calls.register("ShareStartOffsets", StringValue, self._handle_start_offsets)
 
     # At the node that took the request.
 
-    async def report_member(self, group: str, member: Member) -> None:
+    async def report_member(self, group_name: str, member: Member) -> None:
         """Pass a member's heartbeat on to the group's coordinator, so that tools can list the member.
 
         Errors are ignored, and the call takes at most REPORT_TIMEOUT_MS.
@@ -77,11 +82,11 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
             or not self._coordinators.topic.known_topic
         ):
             return
-        payload = _encode_group(DescribedGroup(group_id=group, members=[member]))
+        payload = _encode_group(DescribedGroup(group_id=group_name, members=[member]))
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(REPORT_TIMEOUT_MS / 1_000):
-                    coordinator_partition = await self._partition_of(group)
+                    coordinator_partition = await self._partition_of(group_name)
                     await self._call_coordinator(
                         coordinator_partition, "ReportShareMember", payload, Empty
                     )
@@ -160,8 +165,10 @@ class ShareGroupDirectory(CoordinatorForwarder[QueueCoordinator]):
             raise unknown_native_queue(name.value)
         return QueueChange(
             cursors=[
-                {"topic_id": topic_id, "partition": number, "offsets": [offset]}
-                for (topic_id, number), offset in sorted(queue_state.first_unfinished().items())
+                {"topic_id": topic_id, "partition": partition_number, "offsets": [offset]}
+                for (topic_id, partition_number), offset in sorted(
+                    queue_state.first_unfinished().items()
+                )
             ]
         )
 

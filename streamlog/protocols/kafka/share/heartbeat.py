@@ -43,7 +43,10 @@ HEARTBEAT_INTERVAL_MS: Final = 5_000
 QUEUE_CHECK_INTERVAL_MS: Final = 30_000
 """How often a member's heartbeat checks whether its queue was deleted or altered."""
 SHARE_GROUP_LABEL: Final = "kafka.share.group"
-"""The label of a queue that a share consumer created. Its members may bind further topics."""
+"""The label that marks a queue as created by a Kafka share consumer.
+
+The members of such a share group may bind further topics to the queue by subscribing to them.
+"""
 KAFKA_LIKE_QUEUE_SETTINGS: Final = {"backoff.ms": "0", "breaker.percent": "-1"}
 
 _LOG = logging.getLogger(__name__)
@@ -104,9 +107,13 @@ class ShareHeartbeatHandler:
                 ]
             )
         response.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS
-        client = to_printable(request.call.client_id), to_printable(request.call.peer)
+        client_id_and_host = to_printable(request.call.client_id), to_printable(request.call.peer)
         reported_member = Member(
-            body.member_id, membership.rack, response.member_epoch, *client, membership.topics
+            body.member_id,
+            membership.rack,
+            response.member_epoch,
+            *client_id_and_host,
+            membership.topics,
         )
         await self._directory.report_member(body.group_id, reported_member)
         return response
@@ -122,9 +129,10 @@ class ShareHeartbeatHandler:
         reason = error.message
         is_temporary = error.reason.info.retriable or error.reason is Reason.UNKNOWN_MEMBER
         if not is_temporary and self._log_rate_limiter.allows(caller_host(call), reason):
-            group = to_printable(request.body.group_id)
+            group_name = to_printable(request.body.group_id)
             _LOG.warning(
-                "kafka_member_refused", extra={"group": group, "peer": call.peer, "reason": reason}
+                "kafka_member_refused",
+                extra={"group": group_name, "peer": call.peer, "reason": reason},
             )
         return ShareGroupHeartbeatResponse(0, kafka_error_code(error, coordinator=True), reason)
 
@@ -139,7 +147,7 @@ class ShareHeartbeatHandler:
             *bound_topics(definition)
         }:
             return
-        name = request.body.group_id
+        queue_name = request.body.group_id
         try:
             async with self._queue_change_lock:
                 if definition := await _find_queue_definition(request):
@@ -149,7 +157,7 @@ class ShareHeartbeatHandler:
         except StreamlogError as error:
             if error.reason is not Reason.PERMISSION_DENIED:
                 raise
-            command = f"`streamlog queue {'alter' if definition else 'create'} {name} --topic {topics[0]}`"
+            command = f"`streamlog queue {'alter' if definition else 'create'} {queue_name} --topic {topics[0]}`"
             error_message = f"{error.message}, so somebody else must run {command}"
             raise StreamlogError(error.reason, error_message, {"resource_type": "GROUP"}) from None
 
@@ -195,16 +203,18 @@ async def _find_queue_definition(request: HeartbeatRequest) -> pb.QueueDefinitio
 
 
 async def _create_queue(request: HeartbeatRequest, topics: list[str]) -> None:
-    name = request.body.group_id
+    queue_name = request.body.group_id
     definition = pb.QueueDefinition(
         bindings=[pb.Binding(topic=topic) for topic in topics],
-        settings={**KAFKA_LIKE_QUEUE_SETTINGS, DEAD_LETTER_TOPIC: f"{name}.dlq"},
+        settings={**KAFKA_LIKE_QUEUE_SETTINGS, DEAD_LETTER_TOPIC: f"{queue_name}.dlq"},
         labels={SHARE_GROUP_LABEL: "true"},
     )
-    native_request = pb.CreateQueueRequest(queue=name, definition=definition, validate_only=True)
+    native_request = pb.CreateQueueRequest(
+        queue=queue_name, definition=definition, validate_only=True
+    )
     await request.call_native("CreateQueue", native_request, pb.CreateQueueResponse)
     dead_letter_request = admin.CreateTopicRequest(
-        name=f"{name}.dlq", partition_count=1, config={"retention.ms": "-1"}
+        name=f"{queue_name}.dlq", partition_count=1, config={"retention.ms": "-1"}
     )
     try:
         await request.call_native("CreateTopic", dead_letter_request, admin.CreateTopicResponse)
@@ -219,7 +229,7 @@ async def _create_queue(request: HeartbeatRequest, topics: list[str]) -> None:
 async def _bind_missing_topics(
     request: HeartbeatRequest, definition: pb.QueueDefinition, topics: list[str]
 ) -> None:
-    name = request.body.group_id
+    queue_name = request.body.group_id
     bound_topic_names = bound_topics(definition)
     if not (missing_topics := [topic for topic in topics if topic not in bound_topic_names]):
         return
@@ -227,11 +237,11 @@ async def _bind_missing_topics(
         SHARE_GROUP_LABEL not in definition.labels
     ):  # Its other workers would get records that they do not expect.
         raise invalid_request_error(
-            f"queue {name} reads {', '.join(bound_topic_names)}, not {missing_topics[0]}: use another group.id, or"
-            f" bind the topic with `streamlog queue alter {name}`"
+            f"queue {queue_name} reads {', '.join(bound_topic_names)}, not {missing_topics[0]}: use another group.id, or"
+            f" bind the topic with `streamlog queue alter {queue_name}`"
         )
     bindings = [*definition.bindings, *(pb.Binding(topic=topic) for topic in missing_topics)]
     native_request = pb.AlterQueueRequest(
-        queue=name, definition={"bindings": bindings}, from_end=True
+        queue=queue_name, definition={"bindings": bindings}, from_end=True
     )
     await request.call_native("AlterQueue", native_request, pb.AlterQueueResponse)

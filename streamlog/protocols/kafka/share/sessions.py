@@ -28,7 +28,11 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 PARTITIONS_MAX: Final = 10_000
 RECEIPTS_MAX: Final = limits.SETTLE_RECEIPTS_MAX
-"""A session drops its oldest receipts beyond this number. Clients hold at most two fetches."""
+"""The most unacknowledged records whose receipts a share session keeps.
+
+A receipt is the token that the queue needs to settle a delivery. Beyond this number, the oldest
+receipts are dropped. Clients hold the records of at most two fetches.
+"""
 
 
 class _SessionRefused(Exception):
@@ -36,22 +40,22 @@ class _SessionRefused(Exception):
 
 
 async def fetch_records(
-    parts: KafkaNodeServices, request: KafkaRequest[share_fetch.ShareFetchRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[share_fetch.ShareFetchRequest]
 ) -> share_fetch.ShareFetchResponse:
     """Handle ShareFetch: apply the request's acknowledgements, and then lease records from the queue.
 
     The response lists the partitions that the request named, and any others that have records or errors.
     """
     body = request.body
-    view = parts.cluster.view
+    view = node_services.cluster.view
     try:
         session = _advance_session(request, may_open=True)
     except _SessionRefused as refusal:
         return share_fetch.ShareFetchResponse(0, *refusal.args)
-    outcomes = await settle_acknowledgements(parts, request, session)
+    acknowledgement_outcomes = await settle_acknowledgements(node_services, request, session)
     results_by_partition = {
         partition: share_fetch.PartitionData(partition[1], 0, None, *outcome)
-        for partition, outcome in outcomes.items()
+        for partition, outcome in acknowledgement_outcomes.items()
     }
 
     def answer(partition: Partition) -> share_fetch.PartitionData:
@@ -61,7 +65,8 @@ async def fetch_records(
     if body.share_session_epoch != CLOSE_EPOCH:
         partitions_by_topic_id: dict[int, list[int]] = {}
         for uuid, partitions in group_by(
-            _update_session_partitions(request, session, outcomes), lambda partition: partition[0]
+            _update_session_partitions(request, session, acknowledgement_outcomes),
+            lambda partition: partition[0],
         ).items():
             topic = topic_by_uuid(view, uuid)
             for partition in partitions:
@@ -74,19 +79,21 @@ async def fetch_records(
                 else:
                     partitions_by_topic_id.setdefault(topic.topic_id, []).append(partition[1])
         try:
-            receive_response = await _receive_from_queue(parts, request, partitions_by_topic_id)
+            receive_response = await _receive_from_queue(
+                node_services, request, partitions_by_topic_id
+            )
         except StreamlogError as error:
-            receive_response, code = pb.ReceiveResponse(), _share_fetch_error_code(error)
+            receive_response, error_code = pb.ReceiveResponse(), _share_fetch_error_code(error)
             for partition in session.partitions:
-                answer(partition).error_code = code
+                answer(partition).error_code = error_code
                 answer(partition).error_message = error.message
         response.acquisition_lock_timeout_ms = receive_response.lease_ms
         messages_by_partition = group_by(
             receive_response.messages, lambda message: (message.topic, message.partition)
         )
-        for (name, number), messages in messages_by_partition.items():
-            if topic := view.topic(name):
-                partition = kafka_topic_uuid(view, topic.topic_id), number
+        for (topic_name, partition_number), messages in messages_by_partition.items():
+            if topic := view.topic(topic_name):
+                partition = kafka_topic_uuid(view, topic.topic_id), partition_number
                 answer(partition).records, answer(partition).acquired_records = (
                     encode_acquired_records(messages)
                 )
@@ -109,24 +116,29 @@ async def fetch_records(
 
 
 async def acknowledge(
-    parts: KafkaNodeServices, request: KafkaRequest[share_acknowledge.ShareAcknowledgeRequest]
+    node_services: KafkaNodeServices,
+    request: KafkaRequest[share_acknowledge.ShareAcknowledgeRequest],
 ) -> share_acknowledge.ShareAcknowledgeResponse:
     """Handle ShareAcknowledge, and respond once the acknowledgements are committed."""
     try:
         session = _advance_session(request, may_open=False)
     except _SessionRefused as refusal:
         return share_acknowledge.ShareAcknowledgeResponse(0, *refusal.args)
-    outcomes = await settle_acknowledgements(parts, request, session)
+    acknowledgement_outcomes = await settle_acknowledgements(node_services, request, session)
     return share_acknowledge.ShareAcknowledgeResponse(
         responses=[
             share_acknowledge.ShareAcknowledgeTopicResponse(
                 uuid,
                 [
-                    share_acknowledge.PartitionData(partition[1], *outcomes[partition])
+                    share_acknowledge.PartitionData(
+                        partition[1], *acknowledgement_outcomes[partition]
+                    )
                     for partition in partitions
                 ],
             )
-            for uuid, partitions in group_by(outcomes, lambda partition: partition[0]).items()
+            for uuid, partitions in group_by(
+                acknowledgement_outcomes, lambda partition: partition[0]
+            ).items()
         ]
     )
 
@@ -176,8 +188,8 @@ def _update_session_partitions(
     """Add the requested partitions to the share session, remove the forgotten ones, and return all."""
     session.partitions.update(dict.fromkeys(requested_partitions))
     for topic in request.body.forgotten_topics_data:
-        for number in topic.partitions:
-            session.partitions.pop((topic.topic_id, number), None)
+        for partition_number in topic.partitions:
+            session.partitions.pop((topic.topic_id, partition_number), None)
     if len(session.partitions) > PARTITIONS_MAX:
         request.share_consumer.session = None
         raise invalid_request_error(f"a session may have at most {PARTITIONS_MAX} partitions")
@@ -185,7 +197,7 @@ def _update_session_partitions(
 
 
 async def _receive_from_queue(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     request: KafkaRequest[share_fetch.ShareFetchRequest],
     partitions_by_topic_id: dict[int, list[int]],
 ) -> pb.ReceiveResponse:
@@ -202,12 +214,12 @@ async def _receive_from_queue(
         max_messages=min(body.max_records, limits.RECEIVE_MESSAGES_MAX),
         wait_ms=min(max(body.max_wait_ms, 0), limits.RECEIVE_WAIT_MS_MAX),
         partitions=[
-            {"topic_id": topic_id, "partitions": numbers}
-            for topic_id, numbers in partitions_by_topic_id.items()
+            {"topic_id": topic_id, "partitions": partition_numbers}
+            for topic_id, partition_numbers in partitions_by_topic_id.items()
         ],
     )
     try:
-        encoded_response = await parts.queues.service.forward(
+        encoded_response = await node_services.queues.service.forward(
             "Receive", call, receive_request.SerializeToString()
         )
     except Exception as error:

@@ -1,4 +1,7 @@
-"""Holds the state of a share consumer, which ends with its connection. Its leases last longer."""
+"""Defines the state that a connection keeps about its Kafka share consumer.
+
+That state is lost when the connection ends, but the leases on the consumer's records remain.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +26,7 @@ class ShareMembership:
     assigned_partition_counts: dict[int, int] | None = None
     """The partition count of each topic id, as last sent to the member."""
     checked_at_ms: float = -inf
-    """When the queue was last confirmed to read these topics."""
+    """The monotonic time when the share group's queue was last confirmed to be bound to `topics`."""
 
 
 @dataclass(slots=True)
@@ -34,7 +37,10 @@ class ShareSession:
     """The epoch of the session's last request."""
     partitions: dict[Partition, None] = field(default_factory=dict)
     receipts: dict[tuple[Partition, int], bytes] = field(default_factory=dict)
-    """The receipts of unacknowledged records, by partition and offset, oldest first."""
+    """The queue's receipt for each delivered but unacknowledged record, by partition and offset.
+
+    A receipt is the token that the queue needs to settle the delivery. The oldest comes first.
+    """
 
 
 @dataclass(slots=True)

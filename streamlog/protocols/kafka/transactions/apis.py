@@ -17,43 +17,47 @@ from streamlog.protocols.kafka.messages.write_txn_markers import WriteTxnMarkers
 from streamlog.protocols.kafka.transactions import inspection, producers
 
 
-def apis(parts: KafkaNodeServices) -> list[AnyApi]:
+def apis(node_services: KafkaNodeServices) -> list[AnyApi]:
     return [
         KafkaApi(
             InitProducerIdRequest,
-            partial(producers.init_producer, parts),
+            partial(producers.init_producer, node_services),
             producers.init_producer_error_response,
         ),
         KafkaApi(
             AddPartitionsToTxnRequest,
-            partial(producers.add_partitions, parts),
+            partial(producers.add_partitions, node_services),
             producers.add_partitions_error_response,
         ),
         KafkaApi(
             AddOffsetsToTxnRequest,
-            partial(producers.add_offsets_to_transaction, parts),
+            partial(producers.add_offsets_to_transaction, node_services),
             producers.add_offsets_error_response,
         ),
         KafkaApi(
             TxnOffsetCommitRequest,
-            partial(producers.commit_offsets, parts, producers.OffsetCommitConnectionFence()),
+            partial(
+                producers.commit_offsets, node_services, producers.OffsetCommitConnectionFence()
+            ),
             producers.commit_offsets_error_response,
         ),
         KafkaApi(
             EndTxnRequest,
-            partial(producers.end_transaction, parts, producers.EarlyCommitTracker()),
+            partial(producers.end_transaction, node_services, producers.EarlyCommitTracker()),
             producers.end_transaction_error_response,
         ),
         KafkaApi(
             ListTransactionsRequest,
-            partial(inspection.list_transactions, parts),
+            partial(inspection.list_transactions, node_services),
             inspection.list_transactions_error_response,
         ),
-        KafkaApi(DescribeTransactionsRequest, partial(inspection.describe_transactions, parts)),
-        KafkaApi(DescribeProducersRequest, partial(inspection.describe_producers, parts)),
+        KafkaApi(
+            DescribeTransactionsRequest, partial(inspection.describe_transactions, node_services)
+        ),
+        KafkaApi(DescribeProducersRequest, partial(inspection.describe_producers, node_services)),
         KafkaApi(
             WriteTxnMarkersRequest,
-            partial(inspection.abort_transactions, parts),
+            partial(inspection.abort_transactions, node_services),
             inspection.abort_error_response,
         ),
     ]

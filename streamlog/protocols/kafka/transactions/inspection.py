@@ -66,9 +66,11 @@ async def list_transactions(
             for bucket in (await coordinator.current_state()).buckets:
                 transaction_states += [
                     listed.TransactionState(
-                        name, entry.producer.producer_id, STATE_NAME_BY_PHASE[entry.phase]
+                        transactional_id,
+                        entry.producer.producer_id,
+                        STATE_NAME_BY_PHASE[entry.phase],
                     )
-                    for name, entry in bucket.items()
+                    for transactional_id, entry in bucket.items()
                     if is_shown(entry)
                 ]
                 if bucket:
@@ -91,35 +93,41 @@ def _is_open_longer_than(entry: Entry, duration_ms: int, now_ms: int) -> bool:
 
 
 async def describe_transactions(
-    parts: KafkaNodeServices, request: KafkaRequest[described.DescribeTransactionsRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[described.DescribeTransactionsRequest]
 ) -> described.DescribeTransactionsResponse:
     """Answer DescribeTransactions. An id that the request names several times is described once."""
     states = []
-    for name in dict.fromkeys(request.body.transactional_ids):
+    for transactional_id in dict.fromkeys(request.body.transactional_ids):
         await asyncio.sleep(0)  # A request may have thousands of ids.
         try:
-            request.call.permit.require(name)
+            request.call.permit.require(transactional_id)
             states.append(
-                _describe_transaction(parts, name, await parts.transactions.entry_of(name))
+                _describe_transaction(
+                    node_services,
+                    transactional_id,
+                    await node_services.transactions.entry_of(transactional_id),
+                )
             )
         except StreamlogError as error:
             states.append(
-                described.TransactionState(kafka_error_code(error, coordinator=True), name)
+                described.TransactionState(
+                    kafka_error_code(error, coordinator=True), transactional_id
+                )
             )
     return described.DescribeTransactionsResponse(transaction_states=states)
 
 
 def _describe_transaction(
-    parts: KafkaNodeServices, transactional_id: str, entry: Entry | None
+    node_services: KafkaNodeServices, transactional_id: str, entry: Entry | None
 ) -> described.TransactionState:
     if entry is None:
         return described.TransactionState(ErrorCode.TRANSACTIONAL_ID_NOT_FOUND, transactional_id)
     topics = [
-        described.TopicData(topic.name, [number for _, number in partitions])
+        described.TopicData(topic.name, [partition_number for _, partition_number in partitions])
         for topic_id, partitions in groupby(
             sorted(entry.partitions), lambda partition: partition[0]
         )
-        if (topic := parts.cluster.view.topic_by_id(topic_id)) is not None
+        if (topic := node_services.cluster.view.topic_by_id(topic_id)) is not None
     ]
     return described.TransactionState(
         ErrorCode.NONE,
@@ -134,22 +142,28 @@ def _describe_transaction(
 
 
 async def describe_producers(
-    parts: KafkaNodeServices, request: KafkaRequest[producers.DescribeProducersRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[producers.DescribeProducersRequest]
 ) -> producers.DescribeProducersResponse:
     """Answer DescribeProducers with each partition's known producers and their open transactions."""
     topics = []
     for topic in request.body.topics:
-        answers = []
-        for number in dict.fromkeys(topic.partition_indexes):
+        partition_responses = []
+        for partition_number in dict.fromkeys(topic.partition_indexes):
             await asyncio.sleep(0)
-            answers.append(answer := producers.PartitionResponse(number))
+            partition_responses.append(
+                partition_response := producers.PartitionResponse(partition_number)
+            )
             try:
-                answer.active_producers = _producer_states(
-                    find_partition_as_leader(parts, request.call, topic.name, number)
+                partition_response.active_producers = _producer_states(
+                    find_partition_as_leader(
+                        node_services, request.call, topic.name, partition_number
+                    )
                 )
             except (StreamlogError, ReplicationError) as error:
-                answer.error_code = consumer_error_code(parts, "Kafka/DescribeProducers", error)
-        topics.append(producers.TopicResponse(topic.name, answers))
+                partition_response.error_code = consumer_error_code(
+                    node_services, "Kafka/DescribeProducers", error
+                )
+        topics.append(producers.TopicResponse(topic.name, partition_responses))
     return producers.DescribeProducersResponse(topics=topics)
 
 
@@ -172,7 +186,7 @@ def _producer_states(partition: LocalPartition) -> list[producers.ProducerState]
 
 
 async def abort_transactions(
-    parts: KafkaNodeServices, request: KafkaRequest[markers.WriteTxnMarkersRequest]
+    node_services: KafkaNodeServices, request: KafkaRequest[markers.WriteTxnMarkersRequest]
 ) -> markers.WriteTxnMarkersResponse:
     """Serve WriteTxnMarkers, which aborts the transactions that are open in the named partitions.
 
@@ -181,23 +195,25 @@ async def abort_transactions(
     response = _write_txn_markers_response(request.body, ErrorCode.NONE)
     for marker, result in zip(request.body.markers, response.markers, strict=True):
         for topic in result.topics:
-            for answer in topic.partitions:
+            for partition_result in topic.partitions:
                 try:
-                    await _abort_in_partition(parts, topic.name, answer.partition_index, marker)
+                    await _abort_in_partition(
+                        node_services, topic.name, partition_result.partition_index, marker
+                    )
                 except (StreamlogError, ReplicationError, TimeoutError) as error:
-                    answer.error_code = _abort_error_code(to_streamlog_error(error))
+                    partition_result.error_code = _abort_error_code(to_streamlog_error(error))
     return response
 
 
 async def _abort_in_partition(
-    parts: KafkaNodeServices,
+    node_services: KafkaNodeServices,
     topic_name: str,
     partition_number: int,
     marker: markers.WritableTxnMarker,
 ) -> None:
-    if (topic := parts.cluster.view.topic(topic_name)) is None:
+    if (topic := node_services.cluster.view.topic(topic_name)) is None:
         raise StreamlogError(Reason.UNKNOWN_TOPIC, f"no topic is named {topic_name[:249]!r}")
-    partition = parts.data.partitions.find_leader_in_topic(topic, partition_number)
+    partition = node_services.data.partitions.find_leader_in_topic(topic, partition_number)
     if marker.transaction_result:
         raise StreamlogError(Reason.INVALID_REQUEST, "only its producer can commit a transaction")
     await partition.last_offset()  # A deposed leader might not know of the transaction.
@@ -207,7 +223,7 @@ async def _abort_in_partition(
         raise StreamlogError(
             Reason.PRODUCER_FENCED, f"the transaction has the epoch {transaction.epoch}"
         )
-    await parts.transactions.writes.abort(partition, transaction)
+    await node_services.transactions.writes.abort(partition, transaction)
 
 
 def abort_error_response(
@@ -226,18 +242,22 @@ def _abort_error_code(error: StreamlogError) -> ErrorCode:
 
 
 def _write_txn_markers_response(
-    body: markers.WriteTxnMarkersRequest, code: int
+    body: markers.WriteTxnMarkersRequest, error_code: int
 ) -> markers.WriteTxnMarkersResponse:
-    def of_topic(topic: markers.WritableTxnMarkerTopic) -> markers.WritableTxnMarkerTopicResult:
+    def marker_result_for_topic(
+        topic: markers.WritableTxnMarkerTopic,
+    ) -> markers.WritableTxnMarkerTopicResult:
         results = [
-            markers.WritableTxnMarkerPartitionResult(number, code)
-            for number in topic.partition_indexes
+            markers.WritableTxnMarkerPartitionResult(partition_number, error_code)
+            for partition_number in topic.partition_indexes
         ]
         return markers.WritableTxnMarkerTopicResult(topic.name, results)
 
     return markers.WriteTxnMarkersResponse(
         [
-            markers.WritableTxnMarkerResult(marker.producer_id, list(map(of_topic, marker.topics)))
+            markers.WritableTxnMarkerResult(
+                marker.producer_id, list(map(marker_result_for_topic, marker.topics))
+            )
             for marker in body.markers
         ]
     )

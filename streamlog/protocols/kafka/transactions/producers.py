@@ -34,7 +34,7 @@ from streamlog.v1.log_service_pb2 import InitProducerRequest, InitProducerRespon
 KIP_890_SINCE_VERSION: Final = 5
 """The version of EndTxn and of TxnOffsetCommit with which the flow of KIP-890 begins."""
 EARLY_COMMITS_MAX: Final = 1_000
-STAGING_CONNECTIONS_MAX: Final = 10_000
+FENCE_TRACKED_PRODUCERS_MAX: Final = 10_000
 
 _InitRequest = KafkaRequest[init_producer_id.InitProducerIdRequest]
 _InitResponse = init_producer_id.InitProducerIdResponse
@@ -48,7 +48,7 @@ _EndRequest = KafkaRequest[end_txn.EndTxnRequest]
 _PartitionErrors = dict[tuple[str, int], ErrorCode]
 
 
-async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _InitResponse:
+async def init_producer(node_services: KafkaNodeServices, request: _InitRequest) -> _InitResponse:
     """Handle InitProducerId: allocate a producer id, or raise the epoch of a transactional producer."""
     body = request.body
     user = request.call.principal.user
@@ -65,7 +65,7 @@ async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _Ini
     resumed_producer = (
         None if body.producer_id < 0 else producer_of(body.producer_id, body.producer_epoch)
     )
-    producer = await parts.transactions.routing.call(
+    producer = await node_services.transactions.routing.call(
         transactional_id,
         lambda coordinator: coordinator.init_producer(
             transactional_id, body.transaction_timeout_ms, user, resumed_producer
@@ -75,10 +75,10 @@ async def init_producer(parts: KafkaNodeServices, request: _InitRequest) -> _Ini
 
 
 def init_producer_error_response(request: _InitRequest, error: StreamlogError) -> _InitResponse:
-    info = error.reason.info
+    reason_info = error.reason.info
     if request.body.transactional_id is not None:
         code = _coordinator_error_code(request, error, fenced_since=4)
-    elif info.retriable or info.indefinite:
+    elif reason_info.retriable or reason_info.indefinite:
         code = ErrorCode.COORDINATOR_LOAD_IN_PROGRESS
     else:
         code = kafka_error_code(error)
@@ -93,8 +93,10 @@ async def add_partitions(
     partitions = []
     errors_by_partition: _PartitionErrors = {}
     for topic in body.v3_and_below_topics:
-        lookups = offsets.find_partitions(parts, request.call, topic.name, [*topic.partitions])
-        for partition_number, partition_or_error in lookups.items():
+        partitions_or_errors = offsets.find_partitions(
+            parts, request.call, topic.name, [*topic.partitions]
+        )
+        for partition_number, partition_or_error in partitions_or_errors.items():
             if isinstance(partition_or_error, ErrorCode):
                 errors_by_partition[topic.name, partition_number] = partition_or_error
             else:
@@ -124,15 +126,18 @@ def add_partitions_error_response(
 
 
 def _add_partitions_response(
-    request: _AddPartitionsRequest, code: int, errors_by_partition: _PartitionErrors
+    request: _AddPartitionsRequest, error_code: int, errors_by_partition: _PartitionErrors
 ) -> _AddPartitionsResponse:
     result_type = add_partitions_to_txn.AddPartitionsToTxnPartitionResult
     topics = [
         add_partitions_to_txn.AddPartitionsToTxnTopicResult(
             topic.name,
             [
-                result_type(number, errors_by_partition.get((topic.name, number), code))
-                for number in topic.partitions
+                result_type(
+                    partition_number,
+                    errors_by_partition.get((topic.name, partition_number), error_code),
+                )
+                for partition_number in topic.partitions
             ],
         )
         for topic in request.body.v3_and_below_topics
@@ -141,15 +146,15 @@ def _add_partitions_response(
 
 
 async def add_offsets_to_transaction(
-    parts: KafkaNodeServices, request: _AddOffsetsRequest
+    node_services: KafkaNodeServices, request: _AddOffsetsRequest
 ) -> _AddOffsetsResponse:
     """Handle AddOffsetsToTxn, which lets the transaction commit offsets for a consumer group."""
     body = request.body
     transactional_id = request.body.transactional_id
     producer = producer_of(body.producer_id, body.producer_epoch)
-    await parts.native.group_coordinators.locate(body.group_id)  # This checks the name.
-    await _close_if_outdated_connection(parts, request, transactional_id)
-    await parts.transactions.routing.call(
+    await node_services.native.group_coordinators.locate(body.group_id)  # This checks the name.
+    await _close_if_outdated_connection(node_services, request, transactional_id)
+    await node_services.transactions.routing.call(
         transactional_id,
         lambda coordinator: coordinator.add_to_transaction(
             transactional_id, producer, (), (body.group_id,), request.connected_ms
@@ -180,14 +185,16 @@ class OffsetCommitConnectionFence:
 
         Otherwise remember the request's connection as the producer's newest.
         """
-        key = request.body.producer_id, request.body.group_id
-        if request.connected_ms < self._newest_connection_opened_ms.get(key, request.connected_ms):
+        producer_and_group = request.body.producer_id, request.body.group_id
+        if request.connected_ms < self._newest_connection_opened_ms.get(
+            producer_and_group, request.connected_ms
+        ):
             raise CloseConnection("the producer has sent offsets on a newer connection")
         self._newest_connection_opened_ms.pop(
-            key, None
+            producer_and_group, None
         )  # This keeps the least recently used key in front.
-        self._newest_connection_opened_ms[key] = request.connected_ms
-        if len(self._newest_connection_opened_ms) > STAGING_CONNECTIONS_MAX:
+        self._newest_connection_opened_ms[producer_and_group] = request.connected_ms
+        if len(self._newest_connection_opened_ms) > FENCE_TRACKED_PRODUCERS_MAX:
             del self._newest_connection_opened_ms[next(iter(self._newest_connection_opened_ms))]
 
 
@@ -241,15 +248,18 @@ def commit_offsets_error_response(
 
 
 def _commit_offsets_response(
-    request: _OffsetCommitRequest, code: int, errors_by_partition: _PartitionErrors
+    request: _OffsetCommitRequest, error_code: int, errors_by_partition: _PartitionErrors
 ) -> _OffsetCommitResponse:
     result_type = txn_offset_commit.TxnOffsetCommitResponsePartition
     topics = []
     for topic in request.body.topics:
         partition_numbers = (partition.partition_index for partition in topic.partitions)
         results = [
-            result_type(number, errors_by_partition.get((topic.name, number), code))
-            for number in partition_numbers
+            result_type(
+                partition_number,
+                errors_by_partition.get((topic.name, partition_number), error_code),
+            )
+            for partition_number in partition_numbers
         ]
         topics.append(txn_offset_commit.TxnOffsetCommitResponseTopic(topic.name, results))
     return _OffsetCommitResponse(topics=topics)
@@ -284,16 +294,16 @@ class EarlyCommitTracker:
 
 
 async def end_transaction(
-    parts: KafkaNodeServices, early_commit_tracker: EarlyCommitTracker, request: _EndRequest
+    node_services: KafkaNodeServices, early_commit_tracker: EarlyCommitTracker, request: _EndRequest
 ) -> end_txn.EndTxnResponse:
     """Commit or abort the transaction."""
     body = request.body
     transactional_id = request.body.transactional_id
-    routing = parts.transactions.routing
+    routing = node_services.transactions.routing
     producer = producer_of(body.producer_id, body.producer_epoch)
     should_bump_epoch = request.version >= KIP_890_SINCE_VERSION
     if not should_bump_epoch:
-        await _close_if_outdated_connection(parts, request, transactional_id)
+        await _close_if_outdated_connection(node_services, request, transactional_id)
     try:
         producer = await routing.call(
             transactional_id,
@@ -315,7 +325,7 @@ def end_transaction_error_response(
 
 
 async def _close_if_outdated_connection(
-    parts: KafkaNodeServices, request: KafkaRequest[Any], name: str
+    node_services: KafkaNodeServices, request: KafkaRequest[Any], transactional_id: str
 ) -> None:
     """Raise CloseConnection if the producer may have abandoned the connection of this request.
 
@@ -324,8 +334,10 @@ async def _close_if_outdated_connection(
     AddPartitionsToTxn or AddOffsetsToTxn would begin an empty transaction, whose abort would then be
     reported to a producer that repeats its commit.
     """
-    coordinator = (await parts.transactions.routing.find_coordinator(name)).coordinator
-    if coordinator.is_connection_outdated(name, request.connected_ms):
+    coordinator = (
+        await node_services.transactions.routing.find_coordinator(transactional_id)
+    ).coordinator
+    if coordinator.is_connection_outdated(transactional_id, request.connected_ms):
         raise CloseConnection("the request came on a connection that is older than its transaction")
 
 

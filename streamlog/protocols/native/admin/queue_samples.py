@@ -11,9 +11,15 @@ from replication.ports import Clock
 from streamlog.queues.queue import RunningQueue
 
 QUEUE_METRICS: Final = ("queue_backlog", "queue_leased", "queue_deliveries", "queue_acknowledged")
-"""The names of the values in a row. The last two are per second."""
+"""The names of the metrics that are sampled for each queue, in the order of their values.
+
+The deliveries and the acknowledgements are rates per second.
+"""
 QUEUES_KEPT_MAX: Final = 2_000
-"""The most queues in one sample. Each owner's fullest queues are kept first."""
+"""The most queues that one sample of the metric history includes.
+
+Beyond it, the users who own queues take turns, each with their fullest remaining queue.
+"""
 QUEUES_PER_TURN: Final = 100
 """The sampler yields to the event loop after this many queues."""
 
@@ -33,7 +39,10 @@ class QueueSampler:
         self._clock = clock
         self._last_sampled_ms = clock.wall_ms()
         self._previous_counters: dict[tuple[str, int], _QueueCounters] = {}
-        """The totals of each queue, by its name and time of creation."""
+        """Each queue's delivery and acknowledgement totals at the previous sample, for computing rates.
+
+        The key is the queue's name and its time of creation.
+        """
 
     async def sample(self) -> dict[str, tuple[float, ...]]:
         """Return the values of QUEUE_METRICS for each queue that this node runs, by queue name.
@@ -44,8 +53,8 @@ class QueueSampler:
         self._previous_counters = {}
         previous_sample_ms = self._last_sampled_ms
         self._last_sampled_ms = self._clock.wall_ms()
-        rows = dict[str, tuple[float, ...]]()
-        owners = dict[str, str]()
+        metrics_by_queue = dict[str, tuple[float, ...]]()
+        owners_by_queue = dict[str, str]()
         for queue_count, queue in enumerate(self.get_running_queues(), start=1):
             if queue_count % QUEUES_PER_TURN == 0:
                 await asyncio.sleep(0)
@@ -65,8 +74,8 @@ class QueueSampler:
                 baseline_counters := previous_counters.get((name, created_ms), initial_counters)
             ) and baseline_counters.at_ms < current_counters.at_ms:
                 elapsed_s = (current_counters.at_ms - baseline_counters.at_ms) / 1_000
-                owners[name] = description.owner
-                rows[name] = (
+                owners_by_queue[name] = description.owner
+                metrics_by_queue[name] = (
                     status.backlog,
                     status.leased,
                     max(0, current_counters.deliveries - baseline_counters.deliveries) / elapsed_s,
@@ -74,20 +83,25 @@ class QueueSampler:
                     / elapsed_s,
                 )
         return (
-            rows if len(rows) <= QUEUES_KEPT_MAX else _keep_fullest_queues_per_owner(rows, owners)
+            metrics_by_queue
+            if len(metrics_by_queue) <= QUEUES_KEPT_MAX
+            else _keep_fullest_queues_per_owner(metrics_by_queue, owners_by_queue)
         )
 
 
 def _keep_fullest_queues_per_owner(
-    rows: dict[str, tuple[float, ...]], owners: dict[str, str]
+    metrics_by_queue: dict[str, tuple[float, ...]], owners_by_queue: dict[str, str]
 ) -> dict[str, tuple[float, ...]]:
     """Reduce the queues' metric rows to QUEUES_KEPT_MAX, taking each user's fullest queues in turn.
 
     A user who owns many queues therefore cannot push out the queues of other users.
     """
     queue_count_by_owner = Counter[str]()
-    ranks = dict[str, int]()
-    for name in sorted(rows, key=lambda queue_name: -sum(rows[queue_name])):
-        ranks[name] = queue_count_by_owner[owners[name]]
-        queue_count_by_owner[owners[name]] += 1
-    return {name: rows[name] for name in sorted(ranks, key=ranks.__getitem__)[:QUEUES_KEPT_MAX]}
+    ranks_by_queue = dict[str, int]()
+    for name in sorted(metrics_by_queue, key=lambda queue_name: -sum(metrics_by_queue[queue_name])):
+        ranks_by_queue[name] = queue_count_by_owner[owners_by_queue[name]]
+        queue_count_by_owner[owners_by_queue[name]] += 1
+    return {
+        name: metrics_by_queue[name]
+        for name in sorted(ranks_by_queue, key=ranks_by_queue.__getitem__)[:QUEUES_KEPT_MAX]
+    }

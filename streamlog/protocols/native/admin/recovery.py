@@ -82,7 +82,7 @@ class RecoveryService(CallerBoundService):
         self,
         group_id: GroupId,
         request: pb.ForceRecoverPartitionRequest | pb.ForceRecoverMetadataRequest,
-        consent: str,
+        required_confirmation: str,
         lost_replica_ids: Sequence[ReplicaId] = (),
     ) -> pb.ForceRecoverResponse:
         if request.node_id != self._node_id and not (request.dry_run and not request.node_id):
@@ -101,10 +101,10 @@ class RecoveryService(CallerBoundService):
                     group_id, [local_replica_id], lost_replica_ids
                 )
                 return self._build_response(group, recovery, forced=False)
-            if request.accept_data_loss != consent:
+            if request.accept_data_loss != required_confirmation:
                 raise StreamlogError(
                     Reason.INVALID_REQUEST,
-                    f"accept_data_loss is {request.accept_data_loss!r}; it must be {consent!r}: "
+                    f"accept_data_loss is {request.accept_data_loss!r}; it must be {required_confirmation!r}: "
                     "records that only the lost replicas had will be lost",
                 )
             async with asyncio.timeout(self._settings.current.request_timeout_ms / 1_000):

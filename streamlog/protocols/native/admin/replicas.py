@@ -125,7 +125,7 @@ class ReplicaService:
         start = start_offset(group)
         cleaning_status = self._cleaning_status_of(group)
         tier_status = self._tier_status_of(group)
-        transactions = transaction_status(group, self._clock.wall_ms())
+        transactions_status = transaction_status(group, self._clock.wall_ms())
         return pb.ReplicaDescription(
             topic=topic.name,
             partition=group.creation.partition,
@@ -144,12 +144,12 @@ class ReplicaService:
             else pb.ReplicaCleaning(**asdict(cleaning_status)),
             tier=None if tier_status is None else pb.ReplicaTier(**asdict(tier_status)),
             transactions=None
-            if transactions is None
-            else pb.ReplicaTransactions(**asdict(transactions)),
+            if transactions_status is None
+            else pb.ReplicaTransactions(**asdict(transactions_status)),
         )
 
     def _raft_role_to_proto(self, group: ReplicatedGroup) -> pb.ReplicaRole:
         if group.role is Role.LEADER:
             return pb.REPLICA_ROLE_LEADER
-        votes = group.membership.is_voter(group.creation.local_replica_id)
-        return pb.REPLICA_ROLE_FOLLOWER if votes else pb.REPLICA_ROLE_LEARNER
+        is_voter = group.membership.is_voter(group.creation.local_replica_id)
+        return pb.REPLICA_ROLE_FOLLOWER if is_voter else pb.REPLICA_ROLE_LEARNER

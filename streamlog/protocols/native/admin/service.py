@@ -24,7 +24,7 @@ def admin_service(
 ) -> Service:
     """Bind each method of AdminService to the code that answers it."""
     unary = handlers.unary
-    with_call = handlers.unary_with_call
+    unary_with_call = handlers.unary_with_call
 
     async def describe(
         call: IncomingCall, _: pb.DescribeClusterRequest
@@ -32,13 +32,13 @@ def admin_service(
         return metadata.for_call(call).describe_cluster()
 
     methods = {
-        "CreateTopic": with_call(pb.CreateTopicRequest, topics.create_topic),
+        "CreateTopic": unary_with_call(pb.CreateTopicRequest, topics.create_topic),
         "AlterTopic": unary(pb.AlterTopicRequest, topics.alter_topic),
-        "AddPartitions": with_call(pb.AddPartitionsRequest, topics.add_partitions),
+        "AddPartitions": unary_with_call(pb.AddPartitionsRequest, topics.add_partitions),
         "DeleteTopic": unary(pb.DeleteTopicRequest, topics.delete_topic),
-        "ListTopics": with_call(pb.ListTopicsRequest, topics.list_topics),
+        "ListTopics": unary_with_call(pb.ListTopicsRequest, topics.list_topics),
         "DescribeTopic": unary(pb.DescribeTopicRequest, topics.describe_topic),
-        "DescribeCluster": with_call(pb.DescribeClusterRequest, describe),
+        "DescribeCluster": unary_with_call(pb.DescribeClusterRequest, describe),
         "DescribeReplicas": unary(pb.DescribeReplicasRequest, replicas.describe),
         "GetMetricHistory": unary(pb.GetMetricHistoryRequest, history.get_metric_history),
         "SetNodeCondition": unary(pb.SetNodeConditionRequest, operations.set_node_condition),
@@ -53,12 +53,12 @@ def admin_service(
         ),
         "ListMoves": unary(pb.ListMovesRequest, operations.list_moves),
         "Rebalance": unary(pb.RebalanceRequest, operations.rebalance),
-        "ForceRecoverPartition": with_call(
+        "ForceRecoverPartition": unary_with_call(
             pb.ForceRecoverPartitionRequest,
             lambda call, request: recovery.for_call(call).recover_partition(request),
         ),
         # This is served early, because a node without a metadata majority never finishes starting.
-        "ForceRecoverMetadata": with_call(
+        "ForceRecoverMetadata": unary_with_call(
             pb.ForceRecoverMetadataRequest,
             lambda call, request: recovery.for_call(call).recover_metadata(request),
             early=True,

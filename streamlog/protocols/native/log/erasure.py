@@ -1,7 +1,9 @@
-"""Serves EraseKeys, which orders an erasure, and DescribeErasure, which reports this node's part.
+"""Serves EraseKeys, which physically removes all records with given keys, and DescribeErasure.
 
-A partition's leader commits the order. From then on the erasure needs no caller: each replica
-rewrites its files (`streamlog/partitions/cleaner`) and purges its journal
+DescribeErasure reports how far this node's replicas have carried out such an erasure.
+
+A partition's leader commits the erasure as a cleaning order. From then on it needs no caller: each
+replica rewrites its files (`streamlog/partitions/cleaner`) and purges its journal
 (`streamlog/storage/journal/purge`) by itself. The node keeps no record of an erasure's progress. It
 derives the report from its files, so the report is the same after a restart.
 
@@ -45,7 +47,7 @@ from streamlog.v1 import log_service_pb2 as pb
 
 SALT_BYTES: Final = 16
 PURGE_WAIT_S: Final = 1.0
-"""How long DescribeErasure waits for the purge that it has started."""
+"""How long DescribeErasure waits for erased records to be purged from the journal or object store."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -89,14 +91,16 @@ class ErasureService:
         check_not_internal(request.topic)
         partition_count = self._check_topic_and_count_partitions(request.topic, request.topic_id)
         assert self._view.state is not None
-        if (version := self._view.state.cluster_version) < VERSION_WITH_COMPACTION:
-            refusal = version_needed_message("erasures", VERSION_WITH_COMPACTION, version)
-            raise StreamlogError(Reason.UNSUPPORTED_VERSION, refusal)
+        if (cluster_version := self._view.state.cluster_version) < VERSION_WITH_COMPACTION:
+            version_message = version_needed_message(
+                "erasures", VERSION_WITH_COMPACTION, cluster_version
+            )
+            raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_message)
         writable_config(
             self._metadata.find_topic(request.topic)
         )  # A restore would add the keys again.
         keys = list(request.keys)
-        before_offsets = dict[int, int]()
+        erasure_ends_by_partition = dict[int, int]()
         if (problem := why_keys_are_invalid(keys)) is not None:
             raise StreamlogError(Reason.INVALID_REQUEST, problem, {"field": "keys"})
         if len(set(request.partitions)) < len(request.partitions):
@@ -109,17 +113,17 @@ class ErasureService:
                 await partition.last_offset()
                 result.recovery_epoch = recovery_epoch_of(partition.group.term)
                 position = await partition.orders.erase_keys(
-                    keys, self._new_salt(), is_noted=version >= VERSION_WITH_LAST_ERASURE
+                    keys, self._new_salt(), is_noted=cluster_version >= VERSION_WITH_LAST_ERASURE
                 )
             result.position = position
-            before_offsets[partition.number] = partition.creation.offset_at(position)
+            erasure_ends_by_partition[partition.number] = partition.creation.offset_at(position)
             _LOG.info(
                 "erasure_ordered",
                 extra={
                     "topic": request.topic,
                     "partition": partition.number,
                     "keys": len(keys),
-                    "before": before_offsets[partition.number],
+                    "before": erasure_ends_by_partition[partition.number],
                 },
             )
 
@@ -130,7 +134,9 @@ class ErasureService:
             )
 
         results = await answer_each_in_order("partitions", request.partitions, order_if_leader)
-        await self._erasure_recorder.record(request.topic, request.topic_id, keys, before_offsets)
+        await self._erasure_recorder.record(
+            request.topic, request.topic_id, keys, erasure_ends_by_partition
+        )
         return pb.EraseKeysResponse(results=results, partition_count=partition_count)
 
     async def describe_erasure(
@@ -155,24 +161,24 @@ class ErasureService:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(PURGE_WAIT_S):
                         await store.purge_journal()
-        orders = {order.partition: order for order in request.orders}
-        await self._wait_for_object_store_checks(topic_id, orders)
+        orders_by_partition = {order.partition: order for order in request.orders}
+        await self._wait_for_object_store_checks(topic_id, orders_by_partition)
         response = pb.DescribeErasureResponse(
             node_id=self._settings.current.node_id,
             known_node_ids=[node.node_id for node in self._view.nodes()],
             unknown_directories=await store.unknown_log_directories(),
         )
         for log in store.logs_of(topic_id):
-            if (order := orders.get(log.creation.partition)) is not None:
+            if (order := orders_by_partition.get(log.creation.partition)) is not None:
                 state = await self._erasure_state_of(log, order)
-                is_remote = (
+                is_waiting_for_object_store = (
                     state == pb.ERASURE_STATE_ERASED
                     and not self._is_erased_from_object_store(log, order)
                 )
                 response.replicas.add(
                     partition=order.partition,
-                    state=pb.ERASURE_STATE_REWRITING if is_remote else state,
-                    waits_for_store=is_remote,
+                    state=pb.ERASURE_STATE_REWRITING if is_waiting_for_object_store else state,
+                    waits_for_store=is_waiting_for_object_store,
                     before_offset=log.creation.offset_at(Position(order.position)),
                     waits_for_transaction=state == pb.ERASURE_STATE_REWRITING
                     and bool(log.records.oldest_open_transaction_id(Position(order.position))),
@@ -188,24 +194,24 @@ class ErasureService:
         return self._data_plane.tiering.has_erased(log, Position(order.position))
 
     async def _wait_for_object_store_checks(
-        self, topic_id: int, orders: Mapping[int, pb.ErasureOrdered]
+        self, topic_id: int, orders_by_partition: Mapping[int, pb.ErasureOrdered]
     ) -> None:
         """Ask the replicas to check that the object store has no erased records left, and wait briefly.
 
         A replica must repeat that check after each restart.
         """
-        sweeps = [
-            sweep
+        sweep_tasks = [
+            sweep_task
             for log in self._store.logs_of(topic_id)
-            if (order := orders.get(log.creation.partition)) is not None
+            if (order := orders_by_partition.get(log.creation.partition)) is not None
             if (
-                sweep := self._data_plane.tiering.request_erasure_sweep(
+                sweep_task := self._data_plane.tiering.request_erasure_sweep(
                     log, Position(order.position)
                 )
             )
         ]
-        if sweeps:
-            await asyncio.wait(sweeps, timeout=PURGE_WAIT_S)
+        if sweep_tasks:
+            await asyncio.wait(sweep_tasks, timeout=PURGE_WAIT_S)
 
     async def _erasure_state_of(self, log: GroupLog, order: pb.ErasureOrdered) -> pb.ErasureState:
         position = Position(order.position)

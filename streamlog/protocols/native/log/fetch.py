@@ -68,9 +68,12 @@ class _PartitionCursor:
     rack: str
     follower: ServingFollower | None = None
     leader_confirmation: asyncio.Future[None] | None = None
-    """Completes when the follower has polled its leader's position."""
+    """Completes when the local follower has polled its leader for the current high watermark.
+
+    Nothing is sent before then. It is None if this node serves the partition as its leader.
+    """
     is_queued: bool = False
-    """Whether the cursor is in the session's ready queue."""
+    """Whether this partition is already queued to be checked for data to send on its Fetch stream."""
     is_overdue: bool = False
     """Whether the wait for `min_bytes` has timed out."""
     is_reading: bool = False
@@ -96,14 +99,14 @@ class _FetchSession:
     """Serves one Fetch stream, with a cursor for each of its partitions."""
 
     def __init__(self, service: FetchService, stream: ServerStream) -> None:
-        data = service.data
-        self._partitions = data.partitions.for_call(stream.call)
-        self._rack_routing = data.racks
+        data_plane = service.data
+        self._partitions = data_plane.partitions.for_call(stream.call)
+        self._rack_routing = data_plane.racks
         self._follower_redirects = ReaderRedirects()
-        self._read_memory_budget = data.fetch_budget
+        self._read_memory_budget = data_plane.fetch_budget
         self._user = stream.call.principal.user
-        self._batch_converter = data.conversions
-        self._counters = data.counters
+        self._batch_converter = data_plane.conversions
+        self._counters = data_plane.counters
         self._stream = stream
         self._catch_up_pacer = FetchPacer(service.appended_bytes)
         self._read_tasks: dict[asyncio.Task[None], None] = {}
@@ -153,8 +156,8 @@ class _FetchSession:
         self._work_available.set()
 
     def _add_partition(self, partition_request: log_service_pb2.FetchPartition, rack: str) -> None:
-        key = (partition_request.topic_id, partition_request.partition)
-        old_cursor = self._cursors.get(key)
+        partition_key = (partition_request.topic_id, partition_request.partition)
+        old_cursor = self._cursors.get(partition_key)
         if old_cursor is not None:
             self._drop_cursor(old_cursor)
         if len(self._cursors) >= PARTITIONS_PER_STREAM_MAX:
@@ -172,31 +175,33 @@ class _FetchSession:
                 max_bytes = _require_in_range(
                     "max_bytes", partition_request.max_bytes, 1, RESPONSE_BYTES_MAX
                 )
-            follower_watch = (
-                self._rack_routing.watch_leader_position(self._partitions.find(*key), rack)
+            follower_and_poll_future = (
+                self._rack_routing.watch_leader_position(
+                    self._partitions.find(*partition_key), rack
+                )
                 if rack
                 else None
             )
             partition = (
-                follower_watch[0].partition
-                if follower_watch
-                else self._partitions.find_leader(*key)
+                follower_and_poll_future[0].partition
+                if follower_and_poll_future
+                else self._partitions.find_leader(*partition_key)
             )
         except StreamlogError as error:
-            self._queue_error(key, partition_request.session_epoch, error)
+            self._queue_error(partition_key, partition_request.session_epoch, error)
             return
         cursor = _PartitionCursor(
-            key,
+            partition_key,
             partition,
             Offset(partition_request.offset),
             partition_request.session_epoch,
             max_bytes,
             rack,
         )
-        if follower_watch:
-            cursor.follower, cursor.leader_confirmation = follower_watch
+        if follower_and_poll_future:
+            cursor.follower, cursor.leader_confirmation = follower_and_poll_future
             cursor.leader_confirmation.add_done_callback(lambda _: self._enqueue_cursor(cursor))
-        self._cursors[key] = cursor
+        self._cursors[partition_key] = cursor
         self._cursor_by_partition[partition] = cursor
         partition.watch(self._on_partition_changed)
         self._enqueue_cursor(cursor)
@@ -424,10 +429,10 @@ class _FetchSession:
     ) -> bool:
         """Return whether to wait for `min_bytes`. If so, start the timer that ends the wait."""
         required_bytes = min(self._min_bytes, cursor.max_bytes)
-        is_cut_short = batch_run.next_offset < cursor.partition.readable_end
+        has_more_to_read = batch_run.next_offset < cursor.partition.readable_end
         if (
             len(batch_run.frames) >= required_bytes
-            or is_cut_short
+            or has_more_to_read
             or cursor.is_overdue
             or self._max_wait_ms == 0
         ):
@@ -442,17 +447,21 @@ class _FetchSession:
             )
         return True
 
-    def _queue_error(self, key: PartitionKey, epoch: int, error: StreamlogError) -> None:
+    def _queue_error(
+        self, partition_key: PartitionKey, session_epoch: int, error: StreamlogError
+    ) -> None:
         self._counters.count_error("LogService/Fetch", error.reason.name)
-        self._queue_final_response(key, epoch).error.CopyFrom(to_proto(error))
+        self._queue_final_response(partition_key, session_epoch).error.CopyFrom(to_proto(error))
 
-    def _queue_final_response(self, key: PartitionKey, epoch: int) -> log_service_pb2.FetchResponse:
+    def _queue_final_response(
+        self, partition_key: PartitionKey, session_epoch: int
+    ) -> log_service_pb2.FetchResponse:
         """Queue the last response for a partition that leaves the stream, and return that response.
 
         The caller must add the error or the redirect to it.
         """
         final_response = log_service_pb2.FetchResponse(
-            topic_id=key[0], partition=key[1], session_epoch=epoch
+            topic_id=partition_key[0], partition=partition_key[1], session_epoch=session_epoch
         )
         self._queued_errors_and_redirects.append(final_response)
         self._work_available.set()

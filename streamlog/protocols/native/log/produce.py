@@ -39,9 +39,15 @@ from streamlog.v1 import log_service_pb2
 
 ENTRIES_PER_REQUEST_MAX = 1_000
 ENTRIES_PER_TURN = 64
-"""The number of entries to propose before yielding to the event loop, so replication can start."""
+"""How many batches of a ProduceRequest are proposed to Raft before yielding to the event loop.
+
+Yielding lets their replication start.
+"""
 ENTRY_OVERHEAD_BYTES = 512
-"""The cost of an unanswered batch besides its payload. It bounds floods of tiny batches."""
+"""The memory that is counted for each unanswered produced batch, in addition to its payload.
+
+It keeps a flood of tiny batches within the memory budgets.
+"""
 
 PartitionKey = tuple[int, int]
 
@@ -91,7 +97,11 @@ class _ProduceStream:
         self._call = stream.call
         self._user = stream.call.principal.user
         self._transaction_gate: TransactionalBatchGate | None = None
-        """Admits batches to transactions. Once a request has a transactional id, all batches use it."""
+        """Holds batches back until their partition has been added to their transaction.
+
+        It is None until a request has a transactional id. From then on, all of the stream's batches pass
+        through it.
+        """
 
     async def run(self) -> None:
         try:
@@ -101,8 +111,8 @@ class _ProduceStream:
                 self._inflight_bytes_budget.wait_count
             )
             if self._transaction_gate is not None:
-                for arrival in self._transaction_gate.abandon():
-                    self._data_plane.produce_budget.give_back(arrival.size_bytes, self._user)
+                for received_batch in self._transaction_gate.abandon():
+                    self._data_plane.produce_budget.give_back(received_batch.size_bytes, self._user)
                 await self._transaction_gate.stop()
 
     # Reading.
@@ -118,31 +128,36 @@ class _ProduceStream:
                     f"1 to {ENTRIES_PER_REQUEST_MAX} are allowed",
                 )
             received_ms = self._service.clock.monotonic_ms()
-            name = request.transactional_id
-            if name and self._transaction_gate is None:
-                writes = self._service.writes
+            transactional_id = request.transactional_id
+            if transactional_id and self._transaction_gate is None:
+                transactional_writes = self._service.writes
                 self._transaction_gate = TransactionalBatchGate(
-                    self._call, self._data_plane, writes, self._on_batch_passed_transaction_gate
+                    self._call,
+                    self._data_plane,
+                    transactional_writes,
+                    self._on_batch_passed_transaction_gate,
                 )
-            for count, entry in enumerate(request.entries, start=1):
-                size = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
+            for entry_count, entry in enumerate(request.entries, start=1):
+                reserved_bytes = len(entry.batch.payload) + ENTRY_OVERHEAD_BYTES
                 refusal = None
                 if appender.validates_schemas(entry.topic_id):
-                    refusal = await self._find_schema_error(entry, TRANSACTIONAL if name else 0)
-                await self._inflight_bytes_budget.take(size)
+                    refusal = await self._find_schema_error(
+                        entry, TRANSACTIONAL if transactional_id else 0
+                    )
+                await self._inflight_bytes_budget.take(reserved_bytes)
                 try:
-                    await self._data_plane.produce_budget.take(size, self._user)
+                    await self._data_plane.produce_budget.take(reserved_bytes, self._user)
                 except asyncio.CancelledError:
-                    self._inflight_bytes_budget.give_back(size)
+                    self._inflight_bytes_budget.give_back(reserved_bytes)
                     raise
                 self._result_sender.expect_result()
                 if self._transaction_gate is None:
-                    self._append_or_refuse(entry, size, received_ms, 0, refusal)
+                    self._append_or_refuse(entry, reserved_bytes, received_ms, 0, refusal)
                 else:
                     self._transaction_gate.add(
-                        ReceivedBatch(entry, size, received_ms, name, refusal)
+                        ReceivedBatch(entry, reserved_bytes, received_ms, transactional_id, refusal)
                     )
-                if count % ENTRIES_PER_TURN == 0:
+                if entry_count % ENTRIES_PER_TURN == 0:
                     await asyncio.sleep(0)
 
     async def _find_schema_error(
@@ -167,11 +182,11 @@ class _ProduceStream:
         return None
 
     def _on_batch_passed_transaction_gate(
-        self, arrival: ReceivedBatch, refusal: StreamlogError | None
+        self, received_batch: ReceivedBatch, refusal: StreamlogError | None
     ) -> None:
-        entry, size_bytes, received_ms, name, _ = arrival
+        entry, size_bytes, received_ms, transactional_id, _ = received_batch
         self._append_or_refuse(
-            entry, size_bytes, received_ms, TRANSACTIONAL if name else 0, refusal
+            entry, size_bytes, received_ms, TRANSACTIONAL if transactional_id else 0, refusal
         )
 
     def _append_or_refuse(
@@ -186,11 +201,11 @@ class _ProduceStream:
 
         Either way, its result is sent after those of the partition's earlier batches.
         """
-        key = (entry.topic_id, entry.batch.partition)
+        partition_key = (entry.topic_id, entry.batch.partition)
         partition: LocalPartition | None = None
         try:
             if refusal is None:
-                partition = self._partitions.find_leader(*key)
+                partition = self._partitions.find_leader(*partition_key)
                 pending_append = self._validate_and_append(partition, entry, allowed_flags)
             else:
                 pending_append = PendingAppend(PartitionAppendResult(None, error=refusal))
@@ -198,13 +213,13 @@ class _ProduceStream:
             pending_append = PendingAppend(
                 PartitionAppendResult(None, error=self._to_client_error(partition, error))
             )
-        unanswered_batches = self._unanswered_by_partition.get(key)
+        unanswered_batches = self._unanswered_by_partition.get(partition_key)
         if unanswered_batches is None:
-            unanswered_batches = self._unanswered_by_partition[key] = deque()
+            unanswered_batches = self._unanswered_by_partition[partition_key] = deque()
         unanswered_batches.append(
             _UnansweredBatch(entry.request_id, size_bytes, partition, pending_append, received_ms)
         )
-        pending_append.call_when_settled(partial(self._send_finished_results, key))
+        pending_append.call_when_settled(partial(self._send_finished_results, partition_key))
 
     def _validate_and_append(
         self, partition: LocalPartition, entry: log_service_pb2.ProduceEntry, allowed_flags: int
@@ -240,21 +255,21 @@ class _ProduceStream:
 
     # Answering.
 
-    def _send_finished_results(self, key: PartitionKey) -> None:
+    def _send_finished_results(self, partition_key: PartitionKey) -> None:
         """Send a partition's results in request order, up to the first batch that is still pending."""
         now_ms = self._service.clock.monotonic_ms()
-        queue = self._unanswered_by_partition[key]
-        while queue and queue[0].pending.is_settled:
-            head = queue.popleft()
-            self._result_sender.add(self._build_result(head))
-            self._data_plane.counters.produce_latency_ms.add(now_ms - head.received_ms)
-            self._inflight_bytes_budget.give_back(head.size_bytes)
-            self._data_plane.produce_budget.give_back(head.size_bytes, self._user)
-        if not queue:
-            del self._unanswered_by_partition[key]
+        unanswered_batches = self._unanswered_by_partition[partition_key]
+        while unanswered_batches and unanswered_batches[0].pending.is_settled:
+            settled_batch = unanswered_batches.popleft()
+            self._result_sender.add(self._build_result(settled_batch))
+            self._data_plane.counters.produce_latency_ms.add(now_ms - settled_batch.received_ms)
+            self._inflight_bytes_budget.give_back(settled_batch.size_bytes)
+            self._data_plane.produce_budget.give_back(settled_batch.size_bytes, self._user)
+        if not unanswered_batches:
+            del self._unanswered_by_partition[partition_key]
 
     def _build_result(self, batch: _UnansweredBatch) -> log_service_pb2.ProduceResult:
-        append = batch.pending.append
+        append_result = batch.pending.append
         partition = batch.partition
         result = log_service_pb2.ProduceResult(request_id=batch.request_id, append_time_ms=-1)
         if partition is not None:
@@ -265,9 +280,9 @@ class _ProduceStream:
             self._data_plane.counters.count_error("LogService/Produce", error.reason.name)
             result.error.CopyFrom(to_proto(error))
         else:
-            result.base_offset = append.base_offset
-            result.append_time_ms = append.append_time_ms
-            result.duplicate = append.duplicate
-            if append.offsets:
-                result.offsets.extend(append.offsets)
+            result.base_offset = append_result.base_offset
+            result.append_time_ms = append_result.append_time_ms
+            result.duplicate = append_result.duplicate
+            if append_result.offsets:
+                result.offsets.extend(append_result.offsets)
         return result

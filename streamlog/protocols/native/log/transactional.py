@@ -40,7 +40,10 @@ class ReceivedBatch(NamedTuple):
     size_bytes: int
     received_ms: float
     transactional_id: str
-    """The request's transactional id. A plain batch has none, but may wait behind one that has."""
+    """The transactional id of the batch's request, or "" for a batch outside any transaction.
+
+    Such a batch may still have to wait behind a transactional batch of the same partition.
+    """
     refusal: StreamlogError | None
     """The error of a batch that is already refused, and only waits to keep the results in order."""
 
@@ -71,25 +74,29 @@ class TransactionalBatchGate:
 
         The batches of one partition keep their order.
         """
-        key = arrival.entry.topic_id, arrival.entry.batch.partition
-        if (waiting_batches := self._waiting_batches.get(key)) is not None:
+        partition_id = arrival.entry.topic_id, arrival.entry.batch.partition
+        if (waiting_batches := self._waiting_batches.get(partition_id)) is not None:
             waiting_batches.append(arrival)
             return
         try:
-            admission = self._partition_to_add_to_transaction(arrival)
+            partition_and_writer = self._partition_to_add_to_transaction(arrival)
         except StreamlogError as refusal:
             self._accept(arrival, refusal)
             return
-        if admission is None:
+        if partition_and_writer is None:
             self._accept(arrival, None)
         else:
-            self._waiting_batches[key] = deque([arrival])
-            self._tasks.start(self._process_waiting_batches(key), "admission to a transaction")
+            self._waiting_batches[partition_id] = deque([arrival])
+            self._tasks.start(
+                self._process_waiting_batches(partition_id), "admission to a transaction"
+            )
 
     def abandon(self) -> list[ReceivedBatch]:
         """Remove and return all queued batches because the stream has ended. None will be appended."""
         abandoned_batches = [
-            arrival for batches in self._waiting_batches.values() for arrival in batches
+            received_batch
+            for batches in self._waiting_batches.values()
+            for received_batch in batches
         ]
         self._waiting_batches.clear()
         return abandoned_batches
@@ -101,26 +108,37 @@ class TransactionalBatchGate:
         """
         await self._tasks.stop()
 
-    async def _process_waiting_batches(self, key: PartitionId) -> None:
-        waiting_batches = self._waiting_batches[key]
-        writer_refusal: tuple[TransactionWriter, StreamlogError] | None = None
+    async def _process_waiting_batches(self, partition_id: PartitionId) -> None:
+        waiting_batches = self._waiting_batches[partition_id]
+        last_refused_writer_and_error: tuple[TransactionWriter, StreamlogError] | None = None
         while waiting_batches:
             refusal = None
             try:
                 if (
-                    admission := self._partition_to_add_to_transaction(waiting_batches[0])
+                    partition_and_writer := self._partition_to_add_to_transaction(
+                        waiting_batches[0]
+                    )
                 ) is not None:
-                    partition, writer = admission
+                    partition, writer = partition_and_writer
                     # The batches behind a refused one share its answer, which may have been slow.
-                    if writer_refusal is None or writer_refusal[0] != writer:
-                        writer_refusal = await self._add_partition_to_transaction(partition, writer)
-                    refusal = writer_refusal[1] if writer_refusal is not None else None
+                    if (
+                        last_refused_writer_and_error is None
+                        or last_refused_writer_and_error[0] != writer
+                    ):
+                        last_refused_writer_and_error = await self._add_partition_to_transaction(
+                            partition, writer
+                        )
+                    refusal = (
+                        last_refused_writer_and_error[1]
+                        if last_refused_writer_and_error is not None
+                        else None
+                    )
             except StreamlogError as error:
                 refusal = error
-            if self._waiting_batches.get(key) is not waiting_batches:
+            if self._waiting_batches.get(partition_id) is not waiting_batches:
                 return
             self._accept(waiting_batches.popleft(), refusal)
-        del self._waiting_batches[key]
+        del self._waiting_batches[partition_id]
 
     async def _add_partition_to_transaction(
         self, partition: LocalPartition, writer: TransactionWriter
@@ -132,27 +150,29 @@ class TransactionalBatchGate:
         return None
 
     def _partition_to_add_to_transaction(
-        self, arrival: ReceivedBatch
+        self, received_batch: ReceivedBatch
     ) -> tuple[LocalPartition, TransactionWriter] | None:
         """Return the partition and the producer if the partition must first be added to the transaction.
 
         Return None if the batch can be appended now. Raises StreamlogError if it must be rejected.
         """
-        entry = arrival.entry
-        batch = arrival.entry.batch
-        name = arrival.transactional_id
-        if arrival.refusal is not None:
-            raise arrival.refusal
-        if not name:
+        entry = received_batch.entry
+        batch = received_batch.entry.batch
+        transactional_id = received_batch.transactional_id
+        if received_batch.refusal is not None:
+            raise received_batch.refusal
+        if not transactional_id:
             return None
-        require_permission(self._call, WRITE_TRANSACTIONS, name)
+        require_permission(self._call, WRITE_TRANSACTIONS, transactional_id)
         _check_transactional(entry)
         partition = self._partitions.find_leader(entry.topic_id, batch.partition)
-        if partition.transactions.is_open(name, batch.producer_id, batch.producer_epoch):
+        if partition.transactions.is_open(
+            transactional_id, batch.producer_id, batch.producer_epoch
+        ):
             return None
         self._appender.writable_config_of(entry.topic_id)  # This refuses internal topics.
         producer = Producer(batch.producer_id, batch.producer_epoch)
-        return partition, TransactionWriter(name, producer, adds_itself=True)
+        return partition, TransactionWriter(transactional_id, producer, adds_itself=True)
 
 
 def _check_transactional(entry: ProduceEntry) -> None:

@@ -102,36 +102,36 @@ class MessagingChangeHandler:
         self, call: IncomingCall, request: pb.PurgeMessagingQueueRequest
     ) -> pb.PurgeMessagingQueueResponse:
         """Remove a queue's waiting messages, and report how many were removed."""
-        messages = await VirtualHostOperations(
+        purged_message_count = await VirtualHostOperations(
             self._messaging_core, call, request.vhost
         ).purge_queue(request.name)
-        return pb.PurgeMessagingQueueResponse(messages=messages)
+        return pb.PurgeMessagingQueueResponse(messages=purged_message_count)
 
     async def delete_queue(
         self, call: IncomingCall, request: pb.DeleteMessagingQueueRequest
     ) -> pb.DeleteMessagingQueueResponse:
         """Delete a queue, and report how many messages it had."""
-        messages = await VirtualHostOperations(
+        deleted_message_count = await VirtualHostOperations(
             self._messaging_core, call, request.vhost
         ).delete_queue(request.name, if_unused=request.if_unused, if_empty=request.if_empty)
-        return pb.DeleteMessagingQueueResponse(messages=messages)
+        return pb.DeleteMessagingQueueResponse(messages=deleted_message_count)
 
     async def bind(
         self, call: IncomingCall, request: pb.DeclareBindingRequest
     ) -> pb.DeclareBindingResponse:
         """Create a binding unless it exists, and report whether it is new."""
-        definitions = VirtualHostOperations(self._messaging_core, call, request.binding.vhost)
+        vhost_operations = VirtualHostOperations(self._messaging_core, call, request.binding.vhost)
         return pb.DeclareBindingResponse(
-            created=await definitions.bind(*_binding_arguments(request.binding))
+            created=await vhost_operations.bind(*_binding_arguments(request.binding))
         )
 
     async def unbind(
         self, call: IncomingCall, request: pb.DeleteBindingRequest
     ) -> pb.DeleteBindingResponse:
         """Delete a binding, and report whether it existed."""
-        definitions = VirtualHostOperations(self._messaging_core, call, request.binding.vhost)
+        vhost_operations = VirtualHostOperations(self._messaging_core, call, request.binding.vhost)
         return pb.DeleteBindingResponse(
-            deleted=await definitions.unbind(*_binding_arguments(request.binding))
+            deleted=await vhost_operations.unbind(*_binding_arguments(request.binding))
         )
 
 
@@ -139,12 +139,18 @@ def _binding_arguments(binding: pb.BindingDefinition) -> tuple[str, str, str, st
     """Validate a binding, and return it as the arguments of `VirtualHostOperations.bind`."""
     check_binding_endpoint_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
     check_binding_endpoint_kind(
-        "destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC
+        "destination_kind", destination_kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC
     )
     source = binding.source
     if binding.source_kind == TOPIC:
         source = names.TOPIC_PREFIX + source
     destination = binding.destination
-    if kind == TOPIC:
+    if destination_kind == TOPIC:
         destination = names.TOPIC_PREFIX + destination
-    return source, kind, destination, binding.key, parse_arguments(binding.arguments_json)
+    return (
+        source,
+        destination_kind,
+        destination,
+        binding.key,
+        parse_arguments(binding.arguments_json),
+    )

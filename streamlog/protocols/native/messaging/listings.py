@@ -1,8 +1,9 @@
-"""Lists the definitions in this node's copy of the catalog, without creating the catalog.
+"""Lists virtual hosts, exchanges, queues and bindings from this node's copy of the messaging catalog.
 
-The core's internal queues are not listed as queues. A queue that reads a topic appears as a binding, and
-the problems of a queue that delays messages appear on its exchange. The hub's bindings are left out,
-because the lists of MQTT sessions show those subscriptions.
+A listing never creates the catalog. The messaging core's internal queues are not listed as queues.
+One that reads a topic appears as a binding, and the problems of one that delays messages appear on
+its exchange. The bindings for MQTT subscriptions are left out, because the lists of MQTT sessions
+show them.
 """
 
 from __future__ import annotations
@@ -57,17 +58,17 @@ class MessagingListHandler:
 
     async def _current_topology(self, vhost: str = "") -> Topology:
         names.check_name("virtual host", vhost)
-        mirror = self._messaging_core.mirror
-        exists = await self._messaging_core.catalog_replicas.topic.find_existing()
-        if exists and not await mirror.changes.wait_until(
-            lambda: mirror.is_current, CATALOG_WAIT_S
+        catalog_mirror = self._messaging_core.mirror
+        catalog_topic = await self._messaging_core.catalog_replicas.topic.find_existing()
+        if catalog_topic and not await catalog_mirror.changes.wait_until(
+            lambda: catalog_mirror.is_current, CATALOG_WAIT_S
         ):
             raise leader_unavailable_error(
                 "this node cannot reach the leader of the messaging catalog"
             )
         if vhost:
-            mirror.topology.require_vhost(vhost)
-        return mirror.topology
+            catalog_mirror.topology.require_vhost(vhost)
+        return catalog_mirror.topology
 
     async def describe(self, _: pb.DescribeMessagingRequest) -> pb.DescribeMessagingResponse:
         """Report the cluster's numbers of messaging definitions and stored queues, and their limits."""
@@ -87,26 +88,28 @@ class MessagingListHandler:
     async def list_vhosts(self, request: pb.ListVirtualHostsRequest) -> pb.ListVirtualHostsResponse:
         """Return one page of virtual hosts, with their numbers of exchanges, queues and bindings."""
         topology = await self._current_topology()
-        counts = Counter[tuple[object, type]]()
+        counts_by_vhost_and_type = Counter[tuple[object, type]]()
         async for entry in iterate_with_pauses(topology.entries.values()):
             if isinstance(entry, CatalogQueue) and entry.forward_to:
                 if entry.source_topic:
-                    counts[entry.vhost, CatalogBinding] += 1
+                    counts_by_vhost_and_type[entry.vhost, CatalogBinding] += 1
             elif not _is_mqtt_subscription_binding(entry):
-                counts[entry[0], type(entry)] += 1  # A counted entry's first field is its vhost.
+                counts_by_vhost_and_type[entry[0], type(entry)] += (
+                    1  # A counted entry's first field is its vhost.
+                )
 
         def describe(name: str) -> pb.VirtualHostSummary:
             return pb.VirtualHostSummary(
                 name=name,
-                exchanges=counts[name, CatalogExchange],
-                queues=counts[name, CatalogQueue],
-                bindings=counts[name, CatalogBinding],
+                exchanges=counts_by_vhost_and_type[name, CatalogExchange],
+                queues=counts_by_vhost_and_type[name, CatalogQueue],
+                bindings=counts_by_vhost_and_type[name, CatalogBinding],
             )
 
-        page, token = await build_page(
+        page, next_page_token = await build_page(
             request, [((vhost,), vhost) for vhost in topology.vhosts], describe
         )
-        return pb.ListVirtualHostsResponse(virtual_hosts=page, next_page_token=token)
+        return pb.ListVirtualHostsResponse(virtual_hosts=page, next_page_token=next_page_token)
 
     async def list_exchanges(
         self, call: IncomingCall, request: pb.ListExchangesRequest
@@ -152,15 +155,15 @@ class MessagingListHandler:
             for name in names.BUILT_IN_EXCHANGES
             if name
         ]
-        rows = await _filter_by_vhost_and_name(
+        keyed_exchanges = await _filter_by_vhost_and_name(
             [*built_in_keys, *topology.exchanges], request.vhost, request.name
         )
-        page, token = await build_page(request, rows, describe)
+        page, next_page_token = await build_page(request, keyed_exchanges, describe)
         await asyncio.gather(
             self._add_forwarding_queue_problems(forwarding_queues),
             self._add_delayed_counts(forwarding_queues),
         )
-        return pb.ListExchangesResponse(exchanges=page, next_page_token=token)
+        return pb.ListExchangesResponse(exchanges=page, next_page_token=next_page_token)
 
     async def list_queues(
         self, call: IncomingCall, request: pb.ListMessagingQueuesRequest
@@ -191,14 +194,16 @@ class MessagingListHandler:
                 problems=problems.queue_problems(self._view, topology, queue),
             )
 
-        rows = await _filter_by_vhost_and_name(list(topology.queues), request.vhost, request.name)
-        page, token = await build_page(request, rows, describe)
+        keyed_queues = await _filter_by_vhost_and_name(
+            list(topology.queues), request.vhost, request.name
+        )
+        page, next_page_token = await build_page(request, keyed_queues, describe)
         for summary, state in zip(
             page, await self._inspector.queue_states(listed_queues), strict=True
         ):
             summary.MergeFrom(state)
             problems.merge_duplicate_problems(summary.problems)
-        return pb.ListMessagingQueuesResponse(queues=page, next_page_token=token)
+        return pb.ListMessagingQueuesResponse(queues=page, next_page_token=next_page_token)
 
     async def list_bindings(
         self, call: IncomingCall, request: pb.ListBindingsRequest
@@ -228,7 +233,7 @@ class MessagingListHandler:
                 forwarding_queues.append((entry, summary))
             return summary
 
-        rows: list[tuple[SortKey, CatalogBinding | CatalogQueue]] = []
+        keyed_bindings: list[tuple[SortKey, CatalogBinding | CatalogQueue]] = []
         async for catalog_entry in iterate_with_pauses(topology.entries.values()):
             if _is_mqtt_subscription_binding(catalog_entry):
                 continue
@@ -241,10 +246,10 @@ class MessagingListHandler:
                     for endpoint_kind, endpoint_name in _source_and_destination(key)
                 )
                 if has_matching_endpoint and vhost in ("", catalog_entry.vhost):
-                    rows.append((key, catalog_entry))
-        page, token = await build_page(request, rows, describe)
+                    keyed_bindings.append((key, catalog_entry))
+        page, next_page_token = await build_page(request, keyed_bindings, describe)
         await self._add_forwarding_queue_problems(forwarding_queues)
-        return pb.ListBindingsResponse(bindings=page, next_page_token=token)
+        return pb.ListBindingsResponse(bindings=page, next_page_token=next_page_token)
 
     async def _add_delayed_counts(
         self, exchanges: Sequence[tuple[CatalogQueue, pb.ExchangeSummary]]
@@ -310,10 +315,10 @@ def _binding_fields(entry: CatalogBinding | CatalogQueue) -> SortKey:
     """
     if isinstance(entry, CatalogQueue):
         return entry.vhost, entry.source_topic, TOPIC, entry.forward_to, EXCHANGE, "", "{}"
-    ends = entry.source, EXCHANGE, entry.destination, entry.kind
-    return entry.vhost, *ends, entry.key, entry.arguments
+    source_and_destination_fields = entry.source, EXCHANGE, entry.destination, entry.kind
+    return entry.vhost, *source_and_destination_fields, entry.key, entry.arguments
 
 
-def _source_and_destination(definition: SortKey) -> tuple[tuple[str, str], ...]:
-    _, source, source_kind, destination, destination_kind, _, _ = definition
+def _source_and_destination(binding_fields: SortKey) -> tuple[tuple[str, str], ...]:
+    _, source, source_kind, destination, destination_kind, _, _ = binding_fields
     return (source_kind, source), (destination_kind, destination)

@@ -1,6 +1,7 @@
-"""Reports the connections, the consumers and the hosted queues of one node, from its memory.
+"""Reports the messaging connections, consumers and queues that run on this node, from its memory.
 
-Nothing here goes through a queue's host, so looking at a queue does not count as using it.
+It reads a queue's state directly instead of sending it a request, so looking at a queue does not
+count as using it.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ from streamlog.serving.pauses import iterate_with_pauses
 from streamlog.v1 import messaging_service_pb2 as pb
 
 TEXT_CHARACTERS_MAX: Final = 500
-BEHIND_MEMORY_PERCENT: Final = 50
+SLOW_SUBSCRIBER_MEMORY_PERCENT: Final = 50
 
 
 def connection_id(node_id: int, session_id: int) -> str:
@@ -118,7 +119,7 @@ class LocalInspector:
         if (
             host.is_subscription
             and isinstance(store, MemoryStore)
-            and store.used_percent >= BEHIND_MEMORY_PERCENT
+            and store.used_percent >= SLOW_SUBSCRIBER_MEMORY_PERCENT
         ):
             problems["subscriber_behind"] = (
                 f"its subscriber is behind, and has used up {store.used_percent}% of its memory"
@@ -141,18 +142,18 @@ class LocalInspector:
     def _sessions_in_vhost(self, vhost: str) -> list[MessagingSession]:
         return [session for session in self._sessions.values() if vhost in ("", session.vhost)]
 
-    def _sort_key(self, number: int) -> SortKey:
-        return node_sort_key(self.node_id), f"{number:016x}"
+    def _sort_key(self, session_or_consumer_id: int) -> SortKey:
+        return node_sort_key(self.node_id), f"{session_or_consumer_id:016x}"
 
     async def _list_connections(
         self, request: pb.ListConnectionsRequest
     ) -> pb.ListConnectionsResponse:
-        rows = [
+        keyed_sessions = [
             (self._sort_key(session.id), session)
             async for session in iterate_with_pauses(self._sessions_in_vhost(request.vhost))
         ]
-        page, token = await build_page(request, rows, self._describe_connection)
-        return pb.ListConnectionsResponse(connections=page, next_page_token=token)
+        page, next_page_token = await build_page(request, keyed_sessions, self._describe_connection)
+        return pb.ListConnectionsResponse(connections=page, next_page_token=next_page_token)
 
     def _describe_connection(self, session: MessagingSession) -> pb.ConnectionSummary:
         summary = pb.ConnectionSummary(
@@ -182,15 +183,17 @@ class LocalInspector:
     ) -> pb.ListConsumersResponse:
         may_describe = build_visibility_check(self._messaging_core.view, caller)
 
-        def describe(row: tuple[MessagingSession, ChannelConsumer]) -> pb.ConsumerSummary | None:
-            session, consumer = row
-            queue = _queue_name_for_listing(consumer)
-            kind = NATIVE_QUEUE if queue.startswith(names.NATIVE_PREFIX) else QUEUE
-            if not may_describe(session.vhost, kind, queue.removeprefix(names.NATIVE_PREFIX)):
+        def describe(
+            session_and_consumer: tuple[MessagingSession, ChannelConsumer],
+        ) -> pb.ConsumerSummary | None:
+            session, consumer = session_and_consumer
+            queue_name = _queue_name_for_listing(consumer)
+            kind = NATIVE_QUEUE if queue_name.startswith(names.NATIVE_PREFIX) else QUEUE
+            if not may_describe(session.vhost, kind, queue_name.removeprefix(names.NATIVE_PREFIX)):
                 return None
             return pb.ConsumerSummary(
                 vhost=session.vhost,
-                queue=queue,
+                queue=queue_name,
                 tag=_to_proto_text(consumer.tag),
                 connection_id=connection_id(self.node_id, session.id),
                 user=session.guard.user,
@@ -208,13 +211,13 @@ class LocalInspector:
             for channel in session.channels
             for consumer in channel.consumers
         )
-        rows = [
+        keyed_consumers = [
             (self._sort_key(consumer.registration.id), (session, consumer))
             async for session, consumer in iterate_with_pauses(session_consumers)
             if request.queue in ("", _queue_name_for_listing(consumer))
         ]
-        page, token = await build_page(request, rows, describe)
-        return pb.ListConsumersResponse(consumers=page, next_page_token=token)
+        page, next_page_token = await build_page(request, keyed_consumers, describe)
+        return pb.ListConsumersResponse(consumers=page, next_page_token=next_page_token)
 
     def _close_connection(self, request: pb.CloseConnectionRequest) -> pb.CloseConnectionResponse:
         if session := self._sessions.get(parse_connection_id(request.connection_id)[1]):

@@ -1,4 +1,7 @@
-"""Serves MqttService. Any node checks a request, and passes it to the hubs that it concerns."""
+"""Serves MqttService, with which operators list and delete MQTT sessions and retained messages.
+
+Any node checks a request, and passes it to the hubs that hold the affected state.
+"""
 
 from __future__ import annotations
 
@@ -74,8 +77,8 @@ class MqttService:
             "MQTT sessions and retained messages", VERSION_WITH_MQTT
         )
         response_type: type[Message] = getattr(pb, f"{method}Response")
-        topic = await self._messaging_core.catalog_replicas.topic.find_existing()
-        if topic is None:
+        catalog_topic = await self._messaging_core.catalog_replicas.topic.find_existing()
+        if catalog_topic is None:
             self._check_vhost(getattr(request, "vhost", ""))
             return response_type()
         hub_clients = self._messaging_core.hub_clients
@@ -93,10 +96,12 @@ class MqttService:
                 )
             case pb.ListMqttSessionsRequest():
                 pages = await ask(hub_clients.directory.hub_numbers)
-                page, token = await _take_page(request, inspection.merge_session_pages(pages))
-                if not token and any(hub_page.next_page_token for hub_page in pages):
-                    token = to_page_token(inspection.listing_key_of(page[-1]))
-                return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
+                page, next_page_token = await _take_page(
+                    request, inspection.merge_session_pages(pages)
+                )
+                if not next_page_token and any(hub_page.next_page_token for hub_page in pages):
+                    next_page_token = to_page_token(inspection.listing_key_of(page[-1]))
+                return pb.ListMqttSessionsResponse(sessions=page, next_page_token=next_page_token)
             case pb.DeleteMqttSessionRequest():
                 home_hub = hub_clients.directory.home_hub_of(
                     request.vhost, request.user, request.client_id
@@ -127,8 +132,8 @@ class MqttService:
         summaries = inspection.list_session_summaries(
             state, self._messaging_core.mirror.topology, request, last_listed_key
         )
-        page, token = await _take_page(request, summaries)
-        return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
+        page, next_page_token = await _take_page(request, summaries)
+        return pb.ListMqttSessionsResponse(sessions=page, next_page_token=next_page_token)
 
     async def _delete_session(
         self, partition: LocalPartition, request: pb.DeleteMqttSessionRequest
@@ -150,8 +155,8 @@ class MqttService:
         pattern = pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
 
-        def may_read(vhost: str, key: str) -> bool:
-            permission, resource = required_permission(vhost, "take from", ROUTING_KEY, key)
+        def may_read(vhost: str, routing_key: str) -> bool:
+            permission, resource = required_permission(vhost, "take from", ROUTING_KEY, routing_key)
             return not why_owner_denied(
                 self._messaging_core.view,
                 caller,
@@ -160,16 +165,16 @@ class MqttService:
                 resource,
             )
 
-        rows = inspection.list_retained(
+        keyed_messages = inspection.list_retained(
             state, request.vhost, pattern, parse_page_token(request.page_token)
         )
         summaries = (
-            (sort_key, inspection.retained_summary(row, request.payload_bytes))
-            async for sort_key, row in rows
-            if may_read(row.vhost, row.key)
+            (sort_key, inspection.retained_summary(retained_message, request.payload_bytes))
+            async for sort_key, retained_message in keyed_messages
+            if may_read(retained_message.vhost, retained_message.key)
         )
-        page, token = await _take_page(request, summaries)
-        return pb.ListRetainedMessagesResponse(messages=page, next_page_token=token)
+        page, next_page_token = await _take_page(request, summaries)
+        return pb.ListRetainedMessagesResponse(messages=page, next_page_token=next_page_token)
 
     async def _delete_retained(
         self, partition: LocalPartition, request: pb.DeleteRetainedMessagesRequest
@@ -178,7 +183,10 @@ class MqttService:
         pattern = pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
         retained_messages = [
-            row async for _, row in inspection.list_retained(hub.state, request.vhost, pattern)
+            retained_message
+            async for _, retained_message in inspection.list_retained(
+                hub.state, request.vhost, pattern
+            )
         ]
         if not request.validate_only:
             await inspection.delete_retained(hub, retained_messages)

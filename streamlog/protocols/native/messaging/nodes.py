@@ -66,16 +66,16 @@ class ClusterInspector:
         if node_id == self._local_inspector.node_id:
             return await self._local_inspector.inspect(request)
         address = self._view.address_of(NodeId(node_id))
-        data = request.SerializeToString()
+        serialized_request = request.SerializeToString()
         if address is None or node_id not in self._raft.live_nodes():
             return None
         try:
-            answer = await self._peer_channels.call(
-                address, "Inspect", data, ANSWER_TIMEOUT_MS, node_id
+            serialized_response = await self._peer_channels.call(
+                address, "Inspect", serialized_request, ANSWER_TIMEOUT_MS, node_id
             )
         except (CallFailed, StreamlogError):
             return None
-        return parse(InspectResponse, answer)
+        return parse(InspectResponse, serialized_response)
 
     # Queues.
 
@@ -107,10 +107,10 @@ class ClusterInspector:
         await asyncio.gather(*map(fetch_summaries_from_node, states_by_node))
         return states
 
-    def _coordinator_node_id(self, name: str) -> int:
+    def _coordinator_node_id(self, stored_queue_name: str) -> int:
         if (topic := self._view.topic(QUEUES_TOPIC)) is None:
             return 0
-        partition = topic.topic_id, partition_of(name, len(topic.partitions))
+        partition = topic.topic_id, partition_of(stored_queue_name, len(topic.partitions))
         return self._calls.leader_of(partition) or 0
 
     # Connections.
@@ -171,8 +171,8 @@ class ClusterInspector:
         return response.close
 
 
-def _continue_paging_at_next_node(page: PageT, nodes: Sequence[int]) -> PageT:
+def _continue_paging_at_next_node(page: PageT, remaining_node_ids: Sequence[int]) -> PageT:
     """If this is a node's last page and more nodes follow, point its page token at the next node."""
-    if not page.next_page_token and len(nodes) > 1:
-        page.next_page_token = to_page_token((node_sort_key(nodes[1]),))
+    if not page.next_page_token and len(remaining_node_ids) > 1:
+        page.next_page_token = to_page_token((node_sort_key(remaining_node_ids[1]),))
     return page

@@ -1,7 +1,8 @@
-"""Cuts long lists into pages, and lets the event loop run meanwhile.
+"""Splits the results of the messaging API's list calls into pages, without blocking the event loop.
 
-A row is a tuple whose first element is its unique sort key. A page token holds the key of the last
-row that the caller has seen, so it reveals no hidden name, and survives changes of the list.
+Each listed item is passed as a "row": a pair of its unique sort key and the item itself. A page
+token holds the sort key of the last item that the caller has seen. It therefore reveals no name
+that is hidden from the caller, and stays valid when the list changes.
 """
 
 from __future__ import annotations
@@ -52,9 +53,10 @@ def parse_page_token(token: str) -> SortKey:
 async def build_page(
     request: PageRequest, rows: list[tuple[SortKey, T]], describe: Callable[[T], MessageT | None]
 ) -> tuple[list[MessageT], str]:
-    """Return the requested page of `rows`, in key order, and the token of the next page.
+    """Return the requested page of a list, in sort key order, and the token of the next page.
 
-    `describe` converts a row to its protobuf message, or returns None to hide it from the caller.
+    `rows` has a (sort key, item) pair for each item of the list. `describe` converts an item to its
+    protobuf message, or returns None to hide it from the caller. After the last page, the token is "".
     """
     page_size = effective_page_size(request.page_size, PAGE_SIZE_MAX)
     last_listed_key = parse_page_token(request.page_token)

@@ -1,6 +1,7 @@
-"""Finds the definitions that will drop, refuse or hold up the next message that reaches them.
+"""Finds misconfigured exchanges, queues and bindings that would drop, refuse or delay a message.
 
-Each check returns explanations by the kind of problem, as `messaging_service.proto` lists them.
+Each check returns a map from the kind of problem to an explanation. `messaging_service.proto`
+lists the kinds.
 """
 
 from __future__ import annotations
@@ -29,11 +30,11 @@ def exchange_problems(topology: Topology, exchange: CatalogExchange) -> dict[str
 
     The result maps each kind of problem to an explanation for operators.
     """
-    alternate = exchange_options(exchange.type, exchange.arguments)[1]
+    alternate_exchange = exchange_options(exchange.type, exchange.arguments)[1]
     return (
         {}
-        if alternate is None
-        else _target_exchange_problems(topology, exchange.vhost, "alternate", alternate)
+        if alternate_exchange is None
+        else _target_exchange_problems(topology, exchange.vhost, "alternate", alternate_exchange)
     )
 
 
@@ -48,30 +49,34 @@ def queue_problems(view: ClusterView, topology: Topology, queue: CatalogQueue) -
     problems = _owner_permission_problems(view, queue, "take from", QUEUE, queue.name)
     if exchange:
         problems |= _owner_permission_problems(view, queue, "send to", EXCHANGE, exchange)
-    key = options.dead_letter_routing_key
-    return problems | _target_exchange_problems(topology, queue.vhost, "dead-letter", exchange, key)
+    routing_key = options.dead_letter_routing_key
+    return problems | _target_exchange_problems(
+        topology, queue.vhost, "dead-letter", exchange, routing_key
+    )
 
 
-def binding_problems(view: ClusterView, entry: CatalogBinding | CatalogQueue) -> dict[str, str]:
+def binding_problems(view: ClusterView, binding: CatalogBinding | CatalogQueue) -> dict[str, str]:
     """Report why a binding would not work, such as a missing topic or a missing permission.
 
     A binding from a topic to an exchange is given as the internal queue that forwards its records.
     """
-    if isinstance(entry, CatalogQueue):
+    if isinstance(binding, CatalogQueue):
         problems = _owner_permission_problems(
-            view, entry, "take from", TOPIC, topic := entry.source_topic
+            view, binding, "take from", TOPIC, topic := binding.source_topic
         )
-        problems |= _owner_permission_problems(view, entry, "send to", EXCHANGE, entry.forward_to)
+        problems |= _owner_permission_problems(
+            view, binding, "send to", EXCHANGE, binding.forward_to
+        )
     else:
         problems = (
             {"mistaken_key": explanation}
-            if (explanation := explain_foreign_wildcards(entry.source, entry.key))
+            if (explanation := explain_foreign_wildcards(binding.source, binding.key))
             else {}
         )
-        if entry.kind != TOPIC:
+        if binding.kind != TOPIC:
             return problems
         problems |= _owner_permission_problems(
-            view, entry, "send to", TOPIC, topic := entry.destination
+            view, binding, "send to", TOPIC, topic := binding.destination
         )
     if view.topic(topic) is None:
         problems["missing_topic"] = f"the topic {topic} does not exist"
@@ -90,34 +95,50 @@ def merge_duplicate_problems(problems: MutableMapping[str, str]) -> None:
 
 
 def _target_exchange_problems(
-    topology: Topology, vhost: str, role: str, name: str, key: str | None = None
+    topology: Topology,
+    vhost: str,
+    exchange_role: str,
+    exchange_name: str,
+    routing_key: str | None = None,
 ) -> dict[str, str]:
     """Return the problems that a message would meet at an alternate or dead-letter exchange.
 
-    Only the first routing step is checked. `key` is the routing key, if all messages share one.
+    Only the first routing step is checked. `routing_key` is the routing key, if all messages share one.
     """
-    label = f"its {role} exchange {name!r}"
-    if (exchange := topology.exchange(vhost, name)) is None:
-        return {"missing_exchange": f"{label} does not exist"}
-    if not name:
-        if key is None or (vhost, key) in topology.queues or key.startswith(RESERVED_PREFIXES):
+    exchange_description = f"its {exchange_role} exchange {exchange_name!r}"
+    if (exchange := topology.exchange(vhost, exchange_name)) is None:
+        return {"missing_exchange": f"{exchange_description} does not exist"}
+    if not exchange_name:
+        if (
+            routing_key is None
+            or (vhost, routing_key) in topology.queues
+            or routing_key.startswith(RESERVED_PREFIXES)
+        ):
             return {}
-        return {"dead_end": f"its dead letters go to the queue {key!r}, which does not exist"}
+        return {
+            "dead_end": f"its dead letters go to the queue {routing_key!r}, which does not exist"
+        }
     match_type, alternate_exchange = exchange_options(exchange.type, exchange.arguments)
     if alternate_exchange is not None:  # That one is checked as a part of this exchange.
         return {}
-    if (matcher := topology.matchers.get((vhost, name))) is None:
-        return {"dead_end": f"{label} has no bindings"}
-    if key is not None and match_type in {"direct", "topic"} and not any(matcher.match(key, {})):
-        return {"dead_end": f"{label} has no binding that matches the routing key {key!r}"}
+    if (matcher := topology.matchers.get((vhost, exchange_name))) is None:
+        return {"dead_end": f"{exchange_description} has no bindings"}
+    if (
+        routing_key is not None
+        and match_type in {"direct", "topic"}
+        and not any(matcher.match(routing_key, {}))
+    ):
+        return {
+            "dead_end": f"{exchange_description} has no binding that matches the routing key {routing_key!r}"
+        }
     return {}
 
 
 def _owner_permission_problems(
-    view: ClusterView, entry: CatalogBinding | CatalogQueue, *use: str
+    view: ClusterView, binding_or_queue: CatalogBinding | CatalogQueue, *verb_and_resource: str
 ) -> dict[str, str]:
     try:
-        check_owner_permission(view, entry, *use)
+        check_owner_permission(view, binding_or_queue, *verb_and_resource)
     except StreamlogError as error:
         return {"owner_denied": error.message}
     return {}

@@ -1,4 +1,7 @@
-"""Composes MessagingService, and the service with which its nodes ask each other."""
+"""Assembles the gRPC MessagingService for operators, and the internal InspectionService.
+
+Nodes call InspectionService to ask each other about their connections, consumers and queues.
+"""
 
 from __future__ import annotations
 
@@ -35,37 +38,53 @@ class MessagingService:
 
     def services(self, handlers: HandlerFactory) -> list[Service]:
         """Return MessagingService, MqttService and the nodes' internal InspectionService."""
-        nodes = self._cluster_inspector
+        cluster_inspector = self._cluster_inspector
         unary = handlers.unary
-        with_call = handlers.unary_with_call
-        lists = MessagingListHandler(self._messaging_core, nodes)
-        changes = MessagingChangeHandler(self._messaging_core)
-        public = {
-            "DescribeMessaging": unary(pb.DescribeMessagingRequest, lists.describe),
-            "ListVirtualHosts": unary(pb.ListVirtualHostsRequest, lists.list_vhosts),
-            "CreateVirtualHost": with_call(pb.CreateVirtualHostRequest, changes.create_vhost),
-            "DeleteVirtualHost": with_call(pb.DeleteVirtualHostRequest, changes.delete_vhost),
-            "ListExchanges": with_call(pb.ListExchangesRequest, lists.list_exchanges),
-            "DeclareExchange": with_call(pb.DeclareExchangeRequest, changes.declare_exchange),
-            "DeleteExchange": with_call(pb.DeleteExchangeRequest, changes.delete_exchange),
-            "ListMessagingQueues": with_call(pb.ListMessagingQueuesRequest, lists.list_queues),
-            "DeclareMessagingQueue": with_call(
-                pb.DeclareMessagingQueueRequest, changes.declare_queue
+        unary_with_call = handlers.unary_with_call
+        list_handler = MessagingListHandler(self._messaging_core, cluster_inspector)
+        change_handler = MessagingChangeHandler(self._messaging_core)
+        handlers_by_method = {
+            "DescribeMessaging": unary(pb.DescribeMessagingRequest, list_handler.describe),
+            "ListVirtualHosts": unary(pb.ListVirtualHostsRequest, list_handler.list_vhosts),
+            "CreateVirtualHost": unary_with_call(
+                pb.CreateVirtualHostRequest, change_handler.create_vhost
             ),
-            "PurgeMessagingQueue": with_call(pb.PurgeMessagingQueueRequest, changes.purge_queue),
-            "DeleteMessagingQueue": with_call(pb.DeleteMessagingQueueRequest, changes.delete_queue),
-            "ListBindings": with_call(pb.ListBindingsRequest, lists.list_bindings),
-            "DeclareBinding": with_call(pb.DeclareBindingRequest, changes.bind),
-            "DeleteBinding": with_call(pb.DeleteBindingRequest, changes.unbind),
-            "ListConnections": unary(pb.ListConnectionsRequest, nodes.list_connections),
-            "CloseConnection": unary(pb.CloseConnectionRequest, nodes.close_connection),
-            "ListConsumers": with_call(pb.ListConsumersRequest, nodes.list_consumers),
+            "DeleteVirtualHost": unary_with_call(
+                pb.DeleteVirtualHostRequest, change_handler.delete_vhost
+            ),
+            "ListExchanges": unary_with_call(pb.ListExchangesRequest, list_handler.list_exchanges),
+            "DeclareExchange": unary_with_call(
+                pb.DeclareExchangeRequest, change_handler.declare_exchange
+            ),
+            "DeleteExchange": unary_with_call(
+                pb.DeleteExchangeRequest, change_handler.delete_exchange
+            ),
+            "ListMessagingQueues": unary_with_call(
+                pb.ListMessagingQueuesRequest, list_handler.list_queues
+            ),
+            "DeclareMessagingQueue": unary_with_call(
+                pb.DeclareMessagingQueueRequest, change_handler.declare_queue
+            ),
+            "PurgeMessagingQueue": unary_with_call(
+                pb.PurgeMessagingQueueRequest, change_handler.purge_queue
+            ),
+            "DeleteMessagingQueue": unary_with_call(
+                pb.DeleteMessagingQueueRequest, change_handler.delete_queue
+            ),
+            "ListBindings": unary_with_call(pb.ListBindingsRequest, list_handler.list_bindings),
+            "DeclareBinding": unary_with_call(pb.DeclareBindingRequest, change_handler.bind),
+            "DeleteBinding": unary_with_call(pb.DeleteBindingRequest, change_handler.unbind),
+            "ListConnections": unary(pb.ListConnectionsRequest, cluster_inspector.list_connections),
+            "CloseConnection": unary(pb.CloseConnectionRequest, cluster_inspector.close_connection),
+            "ListConsumers": unary_with_call(
+                pb.ListConsumersRequest, cluster_inspector.list_consumers
+            ),
         }
-        inspect = unary(InspectRequest, self._local_inspector.inspect)
+        inspect_handler = unary(InspectRequest, self._local_inspector.inspect)
         return [
-            Service("streamlog.v1.MessagingService", public, {}),
+            Service("streamlog.v1.MessagingService", handlers_by_method, {}),
             self._mqtt_service.service(handlers),
-            Service(SERVICE, {"Inspect": inspect}, {}, nodes_only=True),
+            Service(SERVICE, {"Inspect": inspect_handler}, {}, nodes_only=True),
         ]
 
     async def stop(self) -> None:

@@ -24,7 +24,7 @@ from replication.ports import (
 from streamlog.client.transport import TransportChannel, TransportError, TransportStream
 
 QUEUED_MESSAGES_MAX: Final = 4
-"""The capacity of a local stream in each direction."""
+"""The most messages that an in-process gRPC stream buffers in each direction."""
 
 AnswerT = TypeVar("AnswerT")
 
@@ -161,7 +161,7 @@ class _LocalStream:
     def __init__(self, handler: ports.StreamHandler, call: IncomingCall) -> None:
         self._requests: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUED_MESSAGES_MAX)
         self._responses: asyncio.Queue[bytes | None] = asyncio.Queue(QUEUED_MESSAGES_MAX)
-        self._end_error: TransportError | None = None
+        self._handler_error: TransportError | None = None
         self._has_ended = False
         self.task = asyncio.get_running_loop().create_task(
             self._run_handler(handler, _LocalServerStream(call, self._requests, self._responses))
@@ -173,11 +173,11 @@ class _LocalStream:
         try:
             await handler(server_stream)
         except CallFailed as failure:
-            self._end_error = _transport_error(failure)
+            self._handler_error = _transport_error(failure)
         except asyncio.CancelledError:
-            self._end_error = TransportError(StatusCode.CANCELLED, "the call was given up here")
+            self._handler_error = TransportError(StatusCode.CANCELLED, "the call was given up here")
         except Exception as error:
-            self._end_error = TransportError(
+            self._handler_error = TransportError(
                 StatusCode.INTERNAL, f"{type(error).__name__}: {error}"
             )
             raise
@@ -192,15 +192,17 @@ class _LocalStream:
         if not self._has_ended:
             await self._requests.put(message)
         if self._has_ended:
-            raise self._end_error or TransportError(StatusCode.UNAVAILABLE, "the call has ended")
+            raise self._handler_error or TransportError(
+                StatusCode.UNAVAILABLE, "the call has ended"
+            )
 
     async def receive(self) -> bytes | None:
         if self._has_ended and self._responses.empty():
             message = None
         else:
             message = await self._responses.get()
-        if message is None and self._end_error is not None:
-            raise self._end_error
+        if message is None and self._handler_error is not None:
+            raise self._handler_error
         return message
 
     async def done_sending(self) -> None:

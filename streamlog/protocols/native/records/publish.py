@@ -45,7 +45,7 @@ OnResult = Callable[[PublishResult], None]
 """A callback that is called once, with the result of a record."""
 
 RECORD_OVERHEAD_BYTES: Final = 256
-"""The cost of an unanswered record besides its own bytes."""
+"""The bytes that a record counts against memory budgets, besides its own size, until it has a result."""
 ENCODING_OVERHEAD_BYTES: Final = 16
 """A record may grow by this many bytes when the producer encodes it."""
 
@@ -99,8 +99,8 @@ class PublishService:
         The partition's leader validates them again, because this node may not know a topic's settings
         yet. But the leader rejects a whole batch, which may include valid records of other callers.
         """
-        names = dict.fromkeys(map(attrgetter("topic"), request.records))
-        topics = [self._view.topic(name or request.topic) for name in names]
+        topic_names = dict.fromkeys(map(attrgetter("topic"), request.records))
+        topics = [self._view.topic(topic_name or request.topic) for topic_name in topic_names]
         validating_topics = {
             topic.name: topic for topic in topics if topic and topic.config.validates_schemas
         }
@@ -156,7 +156,7 @@ class PublishService:
 
         The check must happen here, because that producer writes with the node's own identity.
         """
-        answer = partial(_report_delivery, record.id, on_result)
+        on_delivery = partial(_report_delivery, record.id, on_result)
         topic = record.topic or topic
         while True:
             try:
@@ -174,7 +174,7 @@ class PublishService:
                     expires_at_ms=record.expires_at_ms
                     if record.HasField("expires_at_ms")
                     else None,
-                    on_delivery=answer,
+                    on_delivery=on_delivery,
                 )
                 return None
             except NotReady:
@@ -182,19 +182,19 @@ class PublishService:
             except StreamlogError as error:
                 return on_result(PublishResult(id=record.id, error=error_mapping.to_proto(error)))
             except ClientError as error:
-                return answer(None, error)
+                return on_delivery(None, error)
             except ValueError as error:
                 return on_result(
                     PublishResult(id=record.id, error=self._invalid_record_error(record, error))
                 )
 
-    def _check_topic_allows_keyless_record(self, name: str) -> None:
+    def _check_topic_allows_keyless_record(self, topic_name: str) -> None:
         """Raise an error if the topic is compacted, and therefore needs a key in every record.
 
         The leader would otherwise reject the whole batch, which may include records of other callers.
         """
-        if (topic := self._view.topic(name)) is not None and topic.config.is_compacted:
-            raise missing_key_error(name)
+        if (topic := self._view.topic(topic_name)) is not None and topic.config.is_compacted:
+            raise missing_key_error(topic_name)
 
     def _invalid_record_error(self, record: PublishRecord, error: ValueError) -> error_pb2.Error:
         size_bytes = record.ByteSize()

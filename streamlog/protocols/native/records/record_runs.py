@@ -1,8 +1,9 @@
-"""Splits a stored payload at record boundaries, so that one batch can be sent as several messages.
+"""Splits a stored batch at record boundaries, so that it can be sent as several gRPC messages.
 
-A few MiB on disk may hold 64 MiB of records. They are decompressed one run at a time as they are
-sent, so each reader costs the node only one run. Decompressing the whole batch would be simpler,
-but would hold all of it for as long as a slow reader takes. Only the records' lengths are parsed.
+A "run" here is a size-limited group of consecutive records. A few MiB on disk may hold 64 MiB of
+records. They are decompressed one run at a time as they are sent, so each reader costs the node
+the memory of only one run. Decompressing the whole batch would be simpler, but would hold all of
+it for as long as a slow reader takes. Only the records' lengths are parsed.
 """
 
 from __future__ import annotations
@@ -54,20 +55,20 @@ class RecordRunReader:
         Return None at the end of the batch. Raises MalformedPayload.
         """
         self._buffer += self._decompress(self._run_bytes_max - len(self._buffer))
-        ahead = self._buffer
-        size = 0
-        records = 0
-        while size < len(ahead) and records < records_max:
-            tag, _, end = read_field(ahead, size)
+        buffered_data = self._buffer
+        size_bytes = 0
+        record_count = 0
+        while size_bytes < len(buffered_data) and record_count < records_max:
+            tag, _, record_end = read_field(buffered_data, size_bytes)
             if tag != RECORD_TAG:
                 raise MalformedPayload(f"tag {tag:#04x} instead of a record's")
-            if end > len(ahead) and records:
+            if record_end > len(buffered_data) and record_count:
                 break
-            size = end
-            records = records + 1
-        if size > len(ahead) + self._remaining_bytes:
+            size_bytes = record_end
+            record_count = record_count + 1
+        if size_bytes > len(buffered_data) + self._remaining_bytes:
             raise MalformedPayload(f"record {self.records_read} is longer than the payload")
-        return RecordRun(size, records) if records else None
+        return RecordRun(size_bytes, record_count) if record_count else None
 
     async def read_run(self, run: RecordRun) -> AsyncIterator[bytes]:
         """Yield the bytes of the records that `peek_run` described, in pieces.

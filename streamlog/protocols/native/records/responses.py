@@ -46,7 +46,7 @@ MESSAGE_RECORDS_BYTES_MAX: Final = 1024 * 1024
 TRAILING_FIELDS_BYTES_MAX: Final = 64
 """The maximum size of the fields that follow the records in a message."""
 BUDGET_WAIT_S_MAX: Final = 30.0
-"""How long a large record waits for room in the node's budget."""
+"""How many seconds a large record waits for the node's memory budget before its subscription fails."""
 
 
 class SubscribeResponseSender:

@@ -89,14 +89,14 @@ class RecordService:
             config.subscribe_message_bytes,
         )
         self.large_message_budget = self._subscribe_service.large_message_budget
-        """The budget for large messages to subscribers, exposed for inspection."""
+        """The node's memory budget for large messages to subscribers, exposed for inspection."""
         self._view = view
         self._tasks = Tasks(self._on_task_failed)
 
-    def _apply_settings(self, now: NodeConfig) -> None:
-        self._publish_service.stream_budget_bytes = now.connection_inflight_bytes
-        self._subscribe_service.message_bytes = now.subscribe_message_bytes
-        self.large_message_budget.set_limit(now.subscribe_buffer_bytes)
+    def _apply_settings(self, new_config: NodeConfig) -> None:
+        self._publish_service.stream_budget_bytes = new_config.connection_inflight_bytes
+        self._subscribe_service.message_bytes = new_config.subscribe_message_bytes
+        self.large_message_budget.set_limit(new_config.subscribe_buffer_bytes)
 
     def start(self) -> None:
         """Start keeping the internal producer's topic metadata up to date.

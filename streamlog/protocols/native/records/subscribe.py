@@ -56,9 +56,9 @@ class SubscribeService:
         self._worker = worker
         self._decompressor = new_decompressor()
         self.large_message_budget = large_budget
-        """Bounds the large records that are being sent in messages of their own."""
+        """The node's memory budget for records so large that each is sent in a gRPC message of its own."""
         self.message_bytes = message_bytes
-        """The largest message for a subscriber that sets no limit itself."""
+        """The default limit on the size of one gRPC message, for subscribers that request no limit."""
         self._subscription_limit = SharedLimit(SUBSCRIPTIONS_MAX)
 
     @property
@@ -68,27 +68,27 @@ class SubscribeService:
 
     async def serve(self, stream: ServerStream) -> None:
         """Serve one Subscribe call, sending records until the client leaves or its range is read."""
-        subscriptions = self._subscription_limit
+        subscription_limit = self._subscription_limit
         user = stream.call.principal.user
-        if not subscriptions.may_take(user):
+        if not subscription_limit.may_take(user):
             raise StreamlogError(
                 Reason.OVERLOADED,
                 f"{self.subscription_count} subscriptions are served by this node, at most {SUBSCRIPTIONS_MAX}"
-                f" are{subscriptions.describe_user_share(user)}: ask another node",
+                f" are{subscription_limit.describe_user_share(user)}: ask another node",
                 retry_after_ms=1_000,
             )
-        subscriptions.take(user)
+        subscription_limit.take(user)
         try:
             data = await stream.receive()
             request = parse(SubscribeRequest, data or b"")
             if not request.topic:
                 raise StreamlogError(Reason.INVALID_REQUEST, "topic is empty; name one")
-            responses = self._create_response_sender(request, stream)
+            response_sender = self._create_response_sender(request, stream)
             async with self._make_consumer() as consumer:
                 subscription = _Subscription(request, consumer, self._view)
                 await subscription.assign_and_seek()
                 await run_duplex(
-                    subscription.push_records(responses),
+                    subscription.push_records(response_sender),
                     subscription.follow_new_partitions(),
                     drain=False,
                 )
@@ -97,7 +97,7 @@ class SubscribeService:
         except ValueError as error:
             raise StreamlogError(Reason.INVALID_REQUEST, str(error)) from error
         finally:
-            subscriptions.release(user)
+            subscription_limit.release(user)
 
     def _create_response_sender(
         self, request: SubscribeRequest, stream: ServerStream
@@ -178,13 +178,13 @@ class _Subscription:
             start_offsets[partition] = start.offset
         return start_offsets
 
-    async def push_records(self, responses: SubscribeResponseSender) -> None:
+    async def push_records(self, response_sender: SubscribeResponseSender) -> None:
         """Send records as they arrive, and stop at the end offsets if `until_end` is set."""
         if self._request.until_end and not self._remaining_end_offsets:
             return
         try:
             async for stored_batch in self._consumer.stored_batches():
-                await responses.send(stored_batch)
+                await response_sender.send(stored_batch)
                 if self._request.until_end and self._has_reached_all_end_offsets(stored_batch):
                     return
         except ClientError as error:
@@ -199,18 +199,18 @@ class _Subscription:
 
     async def follow_new_partitions(self) -> None:
         """Subscribe to partitions that are added to the topic, from their first offset."""
-        name = self._request.topic
+        topic_name = self._request.topic
         partition_count = len(self._consumer.assignment)
         should_follow_topic = not self._request.partitions and not self._request.until_end
         while True:
             # Check before waiting, because partitions may have been added during the start.
-            topic = self._view.topic(name)
+            topic = self._view.topic(topic_name)
             if (
                 should_follow_topic
                 and topic is not None
                 and len(topic.partitions) > partition_count
             ):
                 partition_count = len(topic.partitions)
-                partitions = [(name, number) for number in range(partition_count)]
+                partitions = [(topic_name, number) for number in range(partition_count)]
                 self._consumer.assign(partitions, start="earliest")
             await self._view.wait_for_change()

@@ -106,9 +106,9 @@ async def remove_access_entry(page_request: PageVisit) -> Response:
 
 
 def _parse_resource_type(fields: RequestFields) -> ResourceType:
-    if (kind := ResourceType.__members__.get(fields["type"])) is None:
+    if (resource_type := ResourceType.__members__.get(fields["type"])) is None:
         raise ValueError(f"type must be one of {', '.join(ResourceType.__members__)}")
-    return kind
+    return resource_type
 
 
 def _redirect_with_summary(page_request: PageVisit, change: AccessChange) -> Response:

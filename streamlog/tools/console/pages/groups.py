@@ -30,8 +30,8 @@ async def show_group_list(page_request: PageVisit) -> Response:
     groups = page_request.filter_by_search(
         await page_request.admin.list_groups(), lambda group: group.name
     )
-    survey = await query_group_lags(page_request)
-    lags = survey.value or {}
+    lags_query = await query_group_lags(page_request)
+    lags = lags_query.value or {}
     if page_request.query["sort"] == "records":
         groups.sort(key=lambda group: lag_sort_key(lags.get(group.name))[1])
     elif page_request.query["sort"] != "name":
@@ -48,13 +48,15 @@ async def show_group(page_request: PageVisit) -> Response:
     group = await page_request.admin.describe_group(name)
     partitions = sorted(group.partitions, key=lambda partition: -(partition.lag_seconds or 0))
     stall = current_stall(group)
-    history, unfinished_record_query = await asyncio.gather(
+    history_query, unfinished_record_query = await asyncio.gather(
         page_request.survey(("lag", name), lambda: page_request.admin.metric_history(group=name)),
         _read_unfinished_record(page_request, stall),
     )
     charts = {
-        title: build_chart({"Lag": combine_series(history.value or [], series, max)}, scale)
-        for title, series, scale in (
+        title: build_chart(
+            {"Lag": combine_series(history_query.value or [], metric_name, max)}, scale
+        )
+        for title, metric_name, scale in (
             ("Lag in records", "lag_records", COUNT_SCALE),
             ("Lag in time", "lag_seconds", SECONDS_SCALE),
         )
@@ -68,7 +70,7 @@ async def show_group(page_request: PageVisit) -> Response:
         state=group_badge(group, stall),
         transaction_remark=describe_transaction_wait(group),
         held=unfinished_record_query,
-        history=history,
+        history=history_query,
         charts=charts,
     )
 
@@ -97,8 +99,9 @@ async def preview_reset(page_request: PageVisit) -> Response:
 
 
 async def reset_offsets(page_request: PageVisit) -> Response:
-    """Reset the group to the form's `offsets`, a list of TOPIC/PARTITION/OFFSET separated by
-    spaces.
+    """Set a consumer group's committed offsets to those in the form's field `offsets`.
+
+    The field is a list of TOPIC/PARTITION/OFFSET, separated by spaces.
     """
     name = page_request.query["group"]
     offset_fields = (word.split("/") for word in page_request.form["offsets"].split())

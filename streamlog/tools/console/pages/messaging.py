@@ -28,14 +28,16 @@ _BINDING_FIELDS: Final = ("source", "source_kind", "destination", "destination_k
 
 async def show_queue_list(page_request: PageVisit) -> Response:
     """List the queues of all virtual hosts."""
-    survey = await page_request.survey("messaging queues", page_request.admin.list_messaging_queues)
+    queues_query = await page_request.survey(
+        "messaging queues", page_request.admin.list_messaging_queues
+    )
     queues = page_request.filter_by_search(
-        survey.value or [], lambda queue: f"{queue.vhost} {queue.name}"
+        queues_query.value or [], lambda queue: f"{queue.vhost} {queue.name}"
     )
     if (sort_field := page_request.query["sort"]) in _SORTABLE_COUNTS:
         queues.sort(key=lambda queue: -(getattr(queue, sort_field) or 0))
     return page_request.page(
-        "messaging_queues.html", survey=survey, queues=page_request.paged(queues)
+        "messaging_queues.html", survey=queues_query, queues=page_request.paged(queues)
     )
 
 
@@ -48,15 +50,17 @@ async def show_queue(page_request: PageVisit) -> Response:
         page_request, QUEUE, await admin.list_messaging_queues(vhost=vhost, name=name)
     )
     bindings = await admin.list_bindings(vhost=vhost, kind=QUEUE, name=name)
-    listing = await admin.list_consumers(vhost=vhost, queue=name)
-    consumers = sorted(listing.items, key=lambda consumer: -consumer.unacknowledged)[:PAGE_ROWS]
+    consumer_listing = await admin.list_consumers(vhost=vhost, queue=name)
+    consumers = sorted(consumer_listing.items, key=lambda consumer: -consumer.unacknowledged)[
+        :PAGE_ROWS
+    ]
     return page_request.page(
         "messaging_queue.html",
         queue=queue,
         has_topic=bool(queue.topic) and await _topic_exists(page_request, queue.topic),
         is_dead_letter_queue=is_dead_letter_queue(name),
         bindings=page_request.paged(bindings),
-        listing=listing,
+        listing=consumer_listing,
         consumers=consumers,
     )
 
@@ -103,13 +107,13 @@ async def delete_queue(visit: PageVisit) -> Response:
 
 async def show_exchange_list(page_request: PageVisit) -> Response:
     """List the exchanges of all virtual hosts. The unused built-in ones come last."""
-    survey = await page_request.survey("exchanges", page_request.admin.list_exchanges)
+    exchanges_query = await page_request.survey("exchanges", page_request.admin.list_exchanges)
     exchanges = page_request.filter_by_search(
-        survey.value or [], lambda exchange: f"{exchange.vhost} {exchange.name}"
+        exchanges_query.value or [], lambda exchange: f"{exchange.vhost} {exchange.name}"
     )
     exchanges.sort(key=lambda exchange: exchange.name.startswith("amq.") and not exchange.bindings)
     return page_request.page(
-        "messaging_exchanges.html", survey=survey, exchanges=page_request.paged(exchanges)
+        "messaging_exchanges.html", survey=exchanges_query, exchanges=page_request.paged(exchanges)
     )
 
 

@@ -11,7 +11,7 @@ from streamlog.model.text import format_count
 from streamlog.tools.console.visit import PageHandlers, PageVisit
 
 LISTED_MAX: Final = 1_000
-"""A page fetches at most this many entries. Its search form finds the others."""
+"""The most MQTT sessions or retained messages that a page fetches. Its search form finds the others."""
 PREVIEW_BYTES: Final = 80
 PAYLOAD_BYTES: Final = 16 << 10
 

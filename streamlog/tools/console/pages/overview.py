@@ -1,4 +1,4 @@
-"""The start page, which shows findings, traffic, nodes, and the groups that are furthest behind."""
+"""The console's start page, with the doctor's findings, traffic, nodes and the most lagging groups."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ async def overview(page_request: PageVisit) -> Response:
 
     Each section has its own background query, so a slow one does not delay the others.
     """
-    cluster = await page_request.survey("cluster", page_request.admin.describe_cluster)
+    cluster_query = await page_request.survey("cluster", page_request.admin.describe_cluster)
     # The nodes are part of the survey's key, so a cached "Healthy" never appears beside a dead node.
-    nodes = cluster.value and cluster.value.nodes
-    traffic, findings, storage, lags = await asyncio.gather(
+    nodes = cluster_query.value and cluster_query.value.nodes
+    traffic_query, findings_query, storage_query, lags_query = await asyncio.gather(
         page_request.survey("traffic", page_request.admin.metric_history),
         page_request.survey(("findings", nodes), lambda: diagnose(page_request.client)),
         query_storage_totals(page_request),
         query_group_lags(page_request),
     )
-    history = traffic.value or []
-    lagging_groups = [lag for lag in (lags.value or {}).values() if lag.records]
+    history = traffic_query.value or []
+    lagging_groups = [lag for lag in (lags_query.value or {}).values() if lag.records]
     return page_request.page(
         "overview.html",
-        cluster=cluster,
-        traffic=traffic,
-        findings=findings,
-        storage=storage,
-        lags=lags,
+        cluster=cluster_query,
+        traffic=traffic_query,
+        findings=findings_query,
+        storage=storage_query,
+        lags=lags_query,
         behind=sorted(lagging_groups, key=lag_sort_key)[:GROUPS_SHOWN],
         charts=traffic_charts(history),
         rates={

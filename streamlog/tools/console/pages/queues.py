@@ -47,11 +47,11 @@ async def show_queue_list(page_request: PageVisit) -> Response:
             await page_request.admin.list_queues(), lambda queue: queue.name
         )
     )
-    names = [queue.name for queue in queues.rows if queue.totals.dead_letters]
+    queues_with_dead_letters = [queue.name for queue in queues.rows if queue.totals.dead_letters]
 
     async def count() -> dict[str, int]:
         counts = {}
-        for name in names:
+        for name in queues_with_dead_letters:
             with suppress(ClientError):
                 if (
                     sqs_dead_letter_queue := await find_sqs_dead_letter_queue(
@@ -63,7 +63,9 @@ async def show_queue_list(page_request: PageVisit) -> Response:
                     counts[name] = sqs_dead_letter_queue.messages
         return counts
 
-    dead_letter_counts = await page_request.read_in_background(("dead", *names), count)
+    dead_letter_counts = await page_request.read_in_background(
+        ("dead", *queues_with_dead_letters), count
+    )
     return page_request.page(
         "queues.html",
         queues=queues,
@@ -90,7 +92,10 @@ async def create_queue(visit: PageVisit) -> Response:
 
 
 async def show_queue(page_request: PageVisit) -> Response:
-    """Show one queue and its oldest dead letters, which the URL's `error_text` filters by error text."""
+    """Show one queue and its oldest dead letters.
+
+    The URL's parameter "error" filters the dead letters by their error text.
+    """
     name = page_request.query["queue"]
     error_text = page_request.query["error"]
     queue = await page_request.admin.describe_queue(name)
@@ -104,15 +109,17 @@ async def show_queue(page_request: PageVisit) -> Response:
         dead_letters = await page_request.admin.list_dead_letters(
             name, where=dead_letter_filter, limit=PAGE_ROWS
         )
-        count = (
+        dead_letter_count = (
             len(dead_letters)
             if len(dead_letters) < PAGE_ROWS
             else await _count_dead_letters(page_request, name, dead_letter_filter)
         )
         previews = await page_request.new_decoder().previews(dead_letters)
-        return list(zip(map(_without_contents, dead_letters), previews, strict=True)), count
+        return list(
+            zip(map(_without_contents, dead_letters), previews, strict=True)
+        ), dead_letter_count
 
-    dead_letters_query, history, scheduled_count_query = await asyncio.gather(
+    dead_letters_query, history_query, scheduled_count_query = await asyncio.gather(
         page_request.read_in_background(("letters", name, error_text), find),
         page_request.survey(("queue", name), lambda: page_request.admin.queue_history(name)),
         page_request.read_in_background(
@@ -127,9 +134,9 @@ async def show_queue(page_request: PageVisit) -> Response:
         in_sqs=sqs_dead_letter_queue,
         most=DEAD_LETTERS_COUNTED_MAX,
         settings=_readable_settings(queue.settings),
-        history=history,
+        history=history_query,
         scheduled=scheduled_count_query.value,
-        charts=_queue_charts(history.value or [], queue.created_at_ms),
+        charts=_queue_charts(history_query.value or [], queue.created_at_ms),
     )
 
 
@@ -170,7 +177,11 @@ async def purge(page_request: PageVisit) -> Response:
 
 
 async def redrive(visit: PageVisit) -> Response:
-    """Retry the dead letter with the form's `id`, or the oldest `redriven_count` that match the error filter."""
+    """Send dead letters back to their queue for another delivery.
+
+    The form's field "id" names one dead letter. Otherwise its field "count" says how many to send,
+    beginning with the oldest that match the URL's error filter.
+    """
     name = visit.query["queue"]
     error_text = visit.query["error"]
     form = visit.form
@@ -217,17 +228,20 @@ def _readable_settings(overrides: Mapping[str, str]) -> dict[str, str]:
 
 def _queue_charts(history: Sequence[Series], created_at_ms: int) -> dict[str, Chart | None]:
     def points(name: str) -> Points:
-        """Earlier points belong to a deleted queue of the same name."""
+        """Return the time series of one metric of the queue, from the queue's creation on.
+
+        Earlier points belong to a deleted queue of the same name.
+        """
         all_points = combine_series(history, f"queue_{name}", max)
         return {
             at_ms: value for at_ms, value in all_points.items() if at_ms + STEP_MS > created_at_ms
         }
 
-    depth = {"Backlog": points("backlog"), "Leased": points("leased")}
-    rates = {"Acknowledged": points("acknowledged"), "Delivered": points("deliveries")}
+    depth_series = {"Backlog": points("backlog"), "Leased": points("leased")}
+    rate_series = {"Acknowledged": points("acknowledged"), "Delivered": points("deliveries")}
     return {
-        "Depth": build_chart(depth, COUNT_SCALE),
-        "Messages per second": build_chart(rates, COUNT_SCALE),
+        "Depth": build_chart(depth_series, COUNT_SCALE),
+        "Messages per second": build_chart(rate_series, COUNT_SCALE),
     }
 
 

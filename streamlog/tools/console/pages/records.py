@@ -41,9 +41,9 @@ async def browse(page_request: PageVisit) -> Response:
     cursors = page_request.session.cursors
 
     async def find() -> tuple[SearchPage, str, bool]:
-        is_held = False
+        is_limited_by_transaction = False
         if not query["cursor"]:
-            remaining_offsets, is_held = await _offsets_to_search(
+            remaining_offsets, is_limited_by_transaction = await _offsets_to_search(
                 page_request, heading_context["topic"]
             )
         elif (cursor_offsets := cursors.get(query["cursor"])) is not None:
@@ -60,14 +60,14 @@ async def browse(page_request: PageVisit) -> Response:
         cursor = (
             cursors.put(search_page.remaining, page_request.caller) if search_page.remaining else ""
         )
-        return search_page, cursor, is_held
+        return search_page, cursor, is_limited_by_transaction
 
-    result = await page_request.read_in_background(page_request.here(), find)
+    search_query = await page_request.read_in_background(page_request.here(), find)
     return page_request.page(
         "topic_records.html",
         **heading_context,
         **await topic_size_and_rate(page_request),
-        result=result,
+        result=search_query,
         offsets_in=count_offsets,
     )
 
@@ -141,8 +141,8 @@ async def produce(visit: PageVisit) -> Response:
     topic = visit.query["topic"]
     headers = []
     for line in filter(str.strip, form["headers"].split("\n")):
-        name, equals, text = line.partition("=")
-        if not equals:
+        name, separator, text = line.partition("=")
+        if not separator:
             raise ValueError(f"the header {line!r} is not NAME=VALUE")
         headers.append((name.strip(), text.encode()))
     value = None if form["form"] == "null" else form["value"].encode()
@@ -185,10 +185,10 @@ async def _offsets_to_search(
         page_request.admin, _selected_partitions(page_request, topic)
     )
     bounds = await bounds_before_open_transactions(page_request.admin, full_bounds)
-    starts = {}
+    start_offsets = {}
     if page_request.query["from"]:
         start_position = page_request.query.place("from")
-        starts = await resolve_position_to_offsets(
+        start_offsets = await resolve_position_to_offsets(
             page_request.admin,
             lambda: low_prefetch_consumer(page_request.client),
             start_position,
@@ -196,7 +196,7 @@ async def _offsets_to_search(
         )
     remaining_offsets = {
         TopicPartition(*partition): range(
-            clamp_offset(starts.get(partition, 0), log_bounds), log_bounds[1]
+            clamp_offset(start_offsets.get(partition, 0), log_bounds), log_bounds[1]
         )
         for partition, log_bounds in bounds.items()
     }

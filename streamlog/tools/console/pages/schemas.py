@@ -38,20 +38,20 @@ class SubjectDetails:
 
 async def show_subject_list(page_request: PageVisit) -> Response:
     """List the subjects that the visitor may describe."""
-    subject_versions, unavailable = await _list_subjects(page_request.admin)
+    subject_versions, unavailable_reason = await _list_subjects(page_request.admin)
     list_context = await _subject_list_context(
         page_request,
         page_request.filter_by_search(
             subject_versions, lambda subject_version: subject_version.subject
         ),
     )
-    return page_request.page("schemas.html", **list_context, unavailable=unavailable)
+    return page_request.page("schemas.html", **list_context, unavailable=unavailable_reason)
 
 
 async def show_topic_subjects(page_request: PageVisit) -> Response:
     """Show the schema subjects that belong to a topic: TOPIC-key, TOPIC-value and TOPIC-RECORD."""
     heading_context = await topic_heading_context(page_request)
-    subject_versions, unavailable = await _list_subjects(
+    subject_versions, unavailable_reason = await _list_subjects(
         page_request.admin, f"{heading_context['topic'].name}-"
     )
     topic_subjects = [
@@ -66,7 +66,7 @@ async def show_topic_subjects(page_request: PageVisit) -> Response:
         **heading_context,
         **usage_context,
         **list_context,
-        unavailable=unavailable,
+        unavailable=unavailable_reason,
     )
 
 
@@ -99,28 +99,32 @@ async def show_subject(page_request: PageVisit) -> Response:
         or heading_context["latest"].version
     )
     registered_schema = None
-    refusal = None
+    permission_error = None
     lines = []
     async with page_request.acquire_read_slot():
         try:
             registered_schema = await _fetch_version(page_request, version_number)
             lines = await asyncio.to_thread(schema_text.schema_lines, registered_schema.schema)
         except PermissionDenied as error:
-            refusal = error
+            permission_error = error
         return await _render_in_thread(
             page_request,
             "subject_schema.html",
             **heading_context,
             number=version_number,
             shown=registered_schema,
-            refusal=refusal,
+            refusal=permission_error,
             lines=lines,
             paged=page_request.paged(heading_context["versions"][::-1]),
         )
 
 
 async def compare_versions(page_request: PageVisit) -> Response:
-    """Show what changed from `old_version` to `new_version`. The default is the latest change."""
+    """Show the differences between two versions of a subject's schema.
+
+    The URL's parameters "old" and "new" choose the versions. By default, the latest version is compared
+    with the one before it.
+    """
     heading_context = await _subject_heading_context(page_request)
     new_version = (
         page_request.query.number("new", 1, ID_AND_VERSION_MAX) or heading_context["latest"].version
@@ -135,8 +139,8 @@ async def compare_versions(page_request: PageVisit) -> Response:
     )
     async with page_request.acquire_read_slot():
         schemas = [
-            (await _fetch_version(page_request, number)).schema
-            for number in (old_version, new_version)
+            (await _fetch_version(page_request, version_number)).schema
+            for version_number in (old_version, new_version)
         ]
         lines = await asyncio.to_thread(
             lambda: schema_text.diff_lines(*map(schema_text.lines_with_references, schemas))
@@ -194,8 +198,8 @@ async def _subject_list_context(
         await asyncio.gather(*(describe() for _ in range(DESCRIBED_AT_ONCE)))
         return details_by_subject
 
-    details = await page_request.survey(("subjects", *subjects.rows), describe_all)
-    return {"subjects": subjects, "details": details.value or {}}
+    details_query = await page_request.survey(("subjects", *subjects.rows), describe_all)
+    return {"subjects": subjects, "details": details_query.value or {}}
 
 
 async def _subject_heading_context(page_request: PageVisit) -> dict[str, Any]:

@@ -42,12 +42,12 @@ async def show_topic_list(page_request: PageVisit) -> Response:
         if page_request.query["internal"] or not is_internal(topic.name)
     ]
     topics = page_request.filter_by_search(listed_topics, lambda topic: topic.name)
-    rates, storage = await asyncio.gather(
+    rates_query, storage_query = await asyncio.gather(
         page_request.survey("rates", page_request.admin.topic_rates),
         query_storage_totals(page_request),
     )
-    storage_by_topic = storage.value.topics if storage.value else {}
-    rates_by_topic = {} if rates.value is None else defaultdict(TopicRates, rates.value)
+    storage_by_topic = storage_query.value.topics if storage_query.value else {}
+    rates_by_topic = {} if rates_query.value is None else defaultdict(TopicRates, rates_query.value)
     if page_request.query["sort"] == "size":
         topics.sort(
             key=lambda topic: (
@@ -102,13 +102,13 @@ async def topic_size_and_rate(page_request: PageVisit) -> dict[str, Any]:
     Call this last, so that the page's other requests do not wait behind these cluster-wide queries.
     """
     name = page_request.query["topic"]
-    rates, storage = await asyncio.gather(
+    rates_query, storage_query = await asyncio.gather(
         page_request.survey("rates", page_request.admin.topic_rates),
         query_storage_totals(page_request),
     )
     return {
-        "rate": None if rates.value is None else rates.value.get(name, TopicRates()),
-        "stored": storage.value and storage.value.topics.get(name),
+        "rate": None if rates_query.value is None else rates_query.value.get(name, TopicRates()),
+        "stored": storage_query.value and storage_query.value.topics.get(name),
     }
 
 
@@ -128,7 +128,7 @@ async def show_partitions(page_request: PageVisit) -> Response:
             for replica in await admin.describe_replicas(name)
         }
 
-    bounds, replicas, traffic, usage_context = await asyncio.gather(
+    bounds_query, replicas_query, traffic_query, usage_context = await asyncio.gather(
         page_request.survey(
             ("bounds", *partitions_with_leader),
             lambda: fetch_partition_bounds(admin, partitions_with_leader),
@@ -137,7 +137,7 @@ async def show_partitions(page_request: PageVisit) -> Response:
         page_request.survey(("traffic", name), lambda: admin.metric_history(topic=name)),
         topic_size_and_rate(page_request),
     )
-    replicas_by_key = replicas.value or {}
+    replicas_by_key = replicas_query.value or {}
     page_replicas = [
         replicas_by_key.get((partition.partition, node_id))
         for partition in partition_page.rows
@@ -153,7 +153,7 @@ async def show_partitions(page_request: PageVisit) -> Response:
         "topic_partitions.html",
         **heading_context | usage_context,
         partitions=partition_page,
-        bounds=bounds.value or {},
+        bounds=bounds_query.value or {},
         replicas=replicas_by_key,
         cleaned=[
             (
@@ -165,15 +165,15 @@ async def show_partitions(page_request: PageVisit) -> Response:
             if replica and replica.cleaning
         ],
         tiered=[replica for replica in page_replicas if replica and replica.tier],
-        traffic=traffic,
-        charts=traffic_charts(traffic.value or []),
+        traffic=traffic_query,
+        charts=traffic_charts(traffic_query.value or []),
     )
 
 
 async def show_groups_and_queues(page_request: PageVisit) -> Response:
     """Show the consumer groups and the queues that read the topic."""
     heading_context = await topic_heading_context(page_request)
-    lags, queues, usage_context = await asyncio.gather(
+    lags_query, queues_query, usage_context = await asyncio.gather(
         query_group_lags(page_request),
         page_request.survey("queues", page_request.admin.list_queues),
         topic_size_and_rate(page_request),
@@ -181,17 +181,17 @@ async def show_groups_and_queues(page_request: PageVisit) -> Response:
     name = heading_context["topic"].name
     bound_queues = [
         queue
-        for queue in queues.value or ()
+        for queue in queues_query.value or ()
         if name in [binding.topic for binding in queue.bindings]
     ]
-    group_lags = [lag for lag in (lags.value or {}).values() if name in lag.topics]
+    group_lags = [lag for lag in (lags_query.value or {}).values() if name in lag.topics]
     groups = page_request.paged(sorted(group_lags, key=lag_sort_key))
     return page_request.page(
         "topic_groups.html",
         queues=bound_queues[:PAGE_ROWS],
         queue_count=len(bound_queues),
         **heading_context | usage_context,
-        lags=lags,
+        lags=lags_query,
         groups=groups,
     )
 
@@ -230,10 +230,10 @@ async def alter_settings(page_request: PageVisit) -> Response:
 async def add_partitions(visit: PageVisit) -> Response:
     """Add partitions until the topic has the total that the form gives."""
     name = visit.query["topic"]
-    count = visit.form.number("partitions", 1, PARTITIONS_MAX) or 0
-    await visit.admin.add_partitions(name, count)
+    partition_count = visit.form.number("partitions", 1, PARTITIONS_MAX) or 0
+    await visit.admin.add_partitions(name, partition_count)
     return visit.redirect_with_message(
-        f"{name} has {count} partitions now.", visit.path, topic=name
+        f"{name} has {partition_count} partitions now.", visit.path, topic=name
     )
 
 

@@ -50,7 +50,7 @@ class Check:
 
     severity: Severity
     find: Callable[[ClusterFacts], Iterable[Symptom]]
-    """The function that yields the check's symptoms, worst first."""
+    """The function that inspects the cluster's facts, and yields each problem that it finds, worst first."""
     impact: str
 
     @property
@@ -199,7 +199,10 @@ CHECKS: Final = (
 
 
 def run_checks(cluster_facts: ClusterFacts) -> list[Finding]:
-    """Run all checks on the facts, and return the findings in the order of CHECKS."""
+    """Run all of the doctor's checks on the data collected from a cluster, and return the findings.
+
+    The findings are in the order of CHECKS, which is worst first.
+    """
     findings = []
     for check in CHECKS:
         symptoms = list(check.find(cluster_facts))

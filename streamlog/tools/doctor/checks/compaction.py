@@ -84,7 +84,7 @@ def compaction_blocks_readers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     for replica, cleaning_status in _replicas_in_state(
         cluster_facts, ReplicaCleaningState.BLOCKS_READERS
     ):
-        failure = (
+        failure_suffix = (
             f", and its cleaner fails: {cleaning_status.failure}" if cleaning_status.failure else ""
         )
         remedy = _cleaning_advice(replica.node_id, cleaning_status)
@@ -98,7 +98,7 @@ def compaction_blocks_readers(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
             )
         yield Symptom(
             f"node {replica.node_id} leads {_partition_name(replica)}, but refuses readers of older records"
-            f" until it has caught up with its compaction{failure}",
+            f" until it has caught up with its compaction{failure_suffix}",
             remedy,
             command("topic describe", replica.topic),
         )

@@ -1,4 +1,4 @@
-"""Checks that report what the doctor could not inspect."""
+"""Checks that report what the doctor could not inspect, because its requests failed or were refused."""
 
 from __future__ import annotations
 
@@ -18,10 +18,13 @@ from streamlog.tools.doctor.finding import Symptom, command, join_first_names
 
 def cluster_unreachable(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that no node answered the request to describe the cluster."""
-    for gap in cluster_facts.gaps:
-        if (gap.subject, gap.cause) == (CLUSTER_SUBJECT, RequestFailureCause.FAILURE):
+    for failed_request in cluster_facts.gaps:
+        if (failed_request.subject, failed_request.cause) == (
+            CLUSTER_SUBJECT,
+            RequestFailureCause.FAILURE,
+        ):
             yield Symptom(
-                f"no node answers ({gap.detail})",
+                f"no node answers ({failed_request.detail})",
                 "Check the addresses and TLS settings, and that the nodes are running. A node that has"
                 " just started answers only once a majority of the controllers is running. The nodes"
                 " of a new cluster also need the setting new.cluster. A node's log says what it is"
@@ -32,7 +35,9 @@ def cluster_unreachable(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 def login_refused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report that the credentials are missing, wrong, expired or revoked."""
     if login_failures := [
-        gap for gap in cluster_facts.gaps if gap.cause is RequestFailureCause.LOGIN
+        failed_request
+        for failed_request in cluster_facts.gaps
+        if failed_request.cause is RequestFailureCause.LOGIN
     ]:
         yield Symptom(
             f"the cluster requires a valid login ({login_failures[0].detail})",
@@ -42,7 +47,11 @@ def login_refused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 def not_permitted(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the parts of the cluster that were not checked because the user may not see them."""
-    denied_requests = [gap for gap in cluster_facts.gaps if gap.cause is RequestFailureCause.RIGHTS]
+    denied_requests = [
+        failed_request
+        for failed_request in cluster_facts.gaps
+        if failed_request.cause is RequestFailureCause.RIGHTS
+    ]
     if denied_describes := [
         gap for gap in denied_requests if not gap.subject.startswith(DEAD_LETTERS_SUBJECT)
     ]:
@@ -78,23 +87,26 @@ def not_permitted(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def _not_permitted_text(denied_requests: list[FailedSurveyRequest]) -> str:
-    subjects = join_first_names(gap.subject for gap in denied_requests)
+    subjects = join_first_names(failed_request.subject for failed_request in denied_requests)
     return f"not checked for lack of permissions: {subjects} ({denied_requests[0].detail})"
 
 
 def not_checked(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
-    """Report the doctor's failed requests, except those to nodes that `node_silent` reports."""
+    """Report the parts of the cluster that the doctor could not check because a request failed.
+
+    Requests to nodes that do not answer at all are left out, because `node_silent` reports those nodes.
+    """
     unresponsive_addresses = {
         node.address
         for node in cluster_facts.nodes
         if cluster_facts.health.get(node.node_id) is None
     }
     if failed_requests := [
-        gap
-        for gap in cluster_facts.gaps
-        if gap.cause is RequestFailureCause.FAILURE
-        and gap.subject != CLUSTER_SUBJECT
-        and gap.subject.split()[-1] not in unresponsive_addresses
+        failed_request
+        for failed_request in cluster_facts.gaps
+        if failed_request.cause is RequestFailureCause.FAILURE
+        and failed_request.subject != CLUSTER_SUBJECT
+        and failed_request.subject.split()[-1] not in unresponsive_addresses
     ]:
         subjects = join_first_names(dict.fromkeys(gap.subject for gap in failed_requests))
         yield Symptom(

@@ -27,9 +27,9 @@ if TYPE_CHECKING:
     from streamlog.client import GroupDescription, GroupPartitionLag, ReplicaDescription
 
 RETENTION_SHARE_MAX: Final = 0.5
-"""The doctor warns when more than this share of a topic's retention is unread."""
+"""The share of a topic's retention time or size that a consumer group may lag before the doctor warns."""
 RETENTION_HEADROOM_FACTOR: Final = 4
-"""The retention that the doctor proposes is this multiple of the unread amount."""
+"""The multiple of a consumer group's lag that the doctor proposes as the topic's new retention."""
 
 
 def _groups_by_lag(cluster_facts: ClusterFacts) -> list[GroupDescription]:
@@ -50,7 +50,10 @@ def _partition_name(partition: GroupPartitionLag) -> str:
 
 
 def group_missed_records(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the groups that have a committed offset below the start of its log."""
+    """Find the consumer groups that missed records, because those were deleted before they were read.
+
+    Such a group has a committed offset below the start of the partition's log.
+    """
     for group in _groups_by_lag(cluster_facts):
         missed_by_partition = {
             partition: partition.start_offset - partition.committed.offset
@@ -85,7 +88,7 @@ def group_missed_records(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 def group_near_retention(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the groups that are behind by more than half of the retention time or size."""
-    configs = {
+    configs_by_topic = {
         name: TopicConfig.from_stored(
             {
                 config_entry.key: config_entry.value
@@ -97,10 +100,10 @@ def group_near_retention(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     }
     for group in _groups_by_lag(cluster_facts):
         for partition in _lagging_partitions(group):
-            if partition.topic in configs and (
-                risk := _retention_risk(cluster_facts, partition, configs[partition.topic])
+            if partition.topic in configs_by_topic and (
+                risk := _retention_risk(cluster_facts, partition, configs_by_topic[partition.topic])
             ):
-                lag_text, retention_text, setting = risk
+                lag_text, retention_text, suggested_setting = risk
                 blocked_topics = [partition.topic] if partition.held_by_transaction else []
                 yield Symptom(
                     f"group {group.name} is {lag_text} behind in {_partition_name(partition)}, which keeps {retention_text}",
@@ -111,7 +114,7 @@ def group_near_retention(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
                     )
                     + " Until the consumers have caught up, increase the"
                     " topic's retention if the disks have room.",
-                    command("topic alter", partition.topic, set=setting),
+                    command("topic alter", partition.topic, set=suggested_setting),
                 )
                 break
 
@@ -135,11 +138,11 @@ def _retention_risk(
     replicas = cluster_facts.partitions.get((partition.topic, partition.partition), ())
     lag_bytes = max((_unread_bytes(partition, replica) for replica in replicas), default=0)
     if 0 < RETENTION_SHARE_MAX * config.effective_retention_bytes < lag_bytes:
-        setting = f"retention.bytes={RETENTION_HEADROOM_FACTOR * lag_bytes}"
+        suggested_setting = f"retention.bytes={RETENTION_HEADROOM_FACTOR * lag_bytes}"
         return (
             f"about {format_size(lag_bytes)}",
             format_size(config.effective_retention_bytes),
-            setting,
+            suggested_setting,
         )
     return None
 
@@ -189,16 +192,18 @@ def group_stuck(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
             )
 
 
-def _stuck_on_records_symptom(group: GroupDescription, cause: UnfinishedRecords) -> Symptom:
-    held_records = cause.records
-    offsets = {"from": f"{held_records.start_offset}:{held_records.end_offset}"}
+def _stuck_on_records_symptom(
+    group: GroupDescription, unfinished_records: UnfinishedRecords
+) -> Symptom:
+    held_records = unfinished_records.records
+    range_option = {"from": f"{held_records.start_offset}:{held_records.end_offset}"}
     consume_command = command(
-        "consume", held_records.topic, partition=held_records.partition, **offsets
+        "consume", held_records.topic, partition=held_records.partition, **range_option
     )
-    problem = f"group {group.name} is stuck: {cause.text}"
-    if not cause.can_skip:
+    problem = f"group {group.name} is stuck: {unfinished_records.text}"
+    if not unfinished_records.can_skip:
         advice = "Look at the consumer's log. The command prints the records that the member holds."
-        return Symptom(problem, f"{cause.why_not_skip} {advice}", consume_command)
+        return Symptom(problem, f"{unfinished_records.why_not_skip} {advice}", consume_command)
     return Symptom(
         problem,
         f"Look at the consumer's log, and at the record ({consume_command}). If the record can never be"

@@ -15,13 +15,17 @@ from streamlog.tools.doctor.finding import Symptom, command, join_first_names, n
 
 def replicas_share_host(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the partitions that have several replicas on one host."""
-    factors = {topic.name: topic.replication_factor for topic in cluster_facts.topics}
-    hosts = {node.node_id: node.host for node in cluster_facts.nodes if node.host}
+    replication_factors_by_topic = {
+        topic.name: topic.replication_factor for topic in cluster_facts.topics
+    }
+    hosts_by_node_id = {node.node_id: node.host for node in cluster_facts.nodes if node.host}
     partition_names = []
     for (topic, partition_id), replicas in cluster_facts.partitions.items():
-        used_hosts = {hosts.get(replica.node_id, replica.node_id) for replica in replicas}
+        used_hosts = {
+            hosts_by_node_id.get(replica.node_id, replica.node_id) for replica in replicas
+        }
         # A partition that moves between the nodes of one host has an extra replica there.
-        if len(used_hosts) < min(len(replicas), factors.get(topic, 0)):
+        if len(used_hosts) < min(len(replicas), replication_factors_by_topic.get(topic, 0)):
             partition_names.append(f"{topic}/{partition_id}")
     if partition_names:
         yield Symptom(
@@ -42,9 +46,9 @@ def controllers_share_host(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     proposed_controllers = one_node_per_host(
         cluster_facts, [*one_controller_per_host, *active_nodes(cluster_facts)]
     )[: len(controllers)]
-    has_enough = len(proposed_controllers) == len(controllers)
+    has_enough_hosts = len(proposed_controllers) == len(controllers)
     yield Symptom(
         f"the controllers, {nodes_phrase(controllers)}, run on only {format_count(len(one_controller_per_host), 'host')}",
-        f"{'Choose' if has_enough else 'Add a host, and choose'} controllers on different hosts.",
-        command("cluster controllers", *sorted(proposed_controllers)) if has_enough else "",
+        f"{'Choose' if has_enough_hosts else 'Add a host, and choose'} controllers on different hosts.",
+        command("cluster controllers", *sorted(proposed_controllers)) if has_enough_hosts else "",
     )

@@ -16,8 +16,11 @@ if TYPE_CHECKING:
     from streamlog.client import Exchange, MessagingBinding, MessagingQueue
 
 HELD_BYTES_MIN: Final = 64 << 20
-"""Finished messages that take less disk space than this are not worth a warning."""
-BLOCKED_MS: Final = 5_000
+"""The disk space that a queue's finished messages must take before the doctor warns about them.
+
+They stay on the disk while an older message of the queue is unfinished.
+"""
+PUBLISH_BLOCKED_WARNING_MS: Final = 5_000
 CATALOG_PERCENT_MAX: Final = 80
 
 
@@ -173,7 +176,7 @@ def connections_blocked(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the connections whose current publish has waited for several seconds."""
     names_by_cause: dict[str, list[str]] = {}
     for connection in cluster_facts.messaging.connections:
-        if connection.blocked_reason and connection.blocked_ms >= BLOCKED_MS:
+        if connection.blocked_reason and connection.blocked_ms >= PUBLISH_BLOCKED_WARNING_MS:
             names_by_cause.setdefault(connection.blocked_reason, []).append(
                 connection.name or connection.address
             )
@@ -222,7 +225,7 @@ def _queues_with_old_messages(cluster_facts: ClusterFacts) -> list[tuple[Messagi
 
 
 def _objects_with_problem(
-    cluster_facts: ClusterFacts, kind: str
+    cluster_facts: ClusterFacts, problem_kind: str
 ) -> list[tuple[str, str, Exchange | MessagingQueue | MessagingBinding]]:
     """Return the queues, exchanges and bindings that report this kind of problem.
 
@@ -242,9 +245,9 @@ def _objects_with_problem(
         *((_binding_label(binding), binding) for binding in cluster_facts.messaging.topic_bindings),
     ]
     return [
-        (label, entity.problems[kind], entity)
+        (label, entity.problems[problem_kind], entity)
         for label, entity in labelled_entities
-        if kind in entity.problems
+        if problem_kind in entity.problems
     ]
 
 

@@ -39,7 +39,7 @@ def mqtt_not_forwarded(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 
 def mqtt_near_limit(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
-    """Find the limits on sessions and their messages that are nearly reached."""
+    """Find the cluster's limits on MQTT sessions and their messages that are nearly reached."""
     if (usage := cluster_facts.messaging.mqtt) is None:
         return
     for name, limit in usage.limits.items():

@@ -40,10 +40,10 @@ def active_nodes(cluster_facts: ClusterFacts) -> list[int]:
 
 def one_node_per_host(cluster_facts: ClusterFacts, node_ids: Iterable[int]) -> list[int]:
     """Filter node ids so that only the first node of each host machine remains."""
-    hosts = {node.node_id: node.host for node in cluster_facts.nodes if node.host}
+    hosts_by_node_id = {node.node_id: node.host for node in cluster_facts.nodes if node.host}
     first_node_by_host: dict[str | int, int] = {}
     for node_id in node_ids:
-        first_node_by_host.setdefault(hosts.get(node_id, node_id), node_id)
+        first_node_by_host.setdefault(hosts_by_node_id.get(node_id, node_id), node_id)
     return list(first_node_by_host.values())
 
 
@@ -118,8 +118,8 @@ def node_silent(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 def disk_full(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that report a full disk."""
-    for node in cluster_facts.health_reports:
-        for problem in node.problems:
+    for health_report in cluster_facts.health_reports:
+        for problem in health_report.problems:
             if problem.name in _DISK_FULL_PROBLEMS:
                 yield Symptom(
                     f"node {problem.node_id}: {problem.detail}",
@@ -183,8 +183,8 @@ def node_problem(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 def _reported_problems(cluster_facts: ClusterFacts) -> list[tuple[str, str]]:
     return [
         (problem.name, f"node {problem.node_id}: {problem.detail}")
-        for node in cluster_facts.health_reports
-        for problem in node.problems
+        for health_report in cluster_facts.health_reports
+        for problem in health_report.problems
     ]
 
 

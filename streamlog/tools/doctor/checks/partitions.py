@@ -74,35 +74,37 @@ def _start_nodes_advice(cluster_facts: ClusterFacts, fallback_advice: str) -> st
 
 def data_damaged(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that could not read back part of a log, and have not repaired it."""
-    for node in cluster_facts.health_reports:
-        if node.range_count:
+    for health_report in cluster_facts.health_reports:
+        if health_report.range_count:
             names = dict.fromkeys(
                 f"{damaged_range.topic}/{damaged_range.partition}"
                 if damaged_range.topic
                 else "the metadata"
-                for damaged_range in node.ranges
+                for damaged_range in health_report.ranges
             )
             yield Symptom(
-                f"node {node.node_id} has {format_count(node.range_count, 'damaged range')} awaiting"
+                f"node {health_report.node_id} has {format_count(health_report.range_count, 'damaged range')} awaiting"
                 f" repair in {join_first_names(names)}",
                 "The node repairs damage from other replicas automatically. If the problem persists,"
                 " the event repair_postponed in its log says why. If no replica is intact, restore"
                 " the file from a backup, or trim the topic past the damage. Also check the disk."
-                + _compacted_data_damage_advice(cluster_facts, node),
+                + _compacted_data_damage_advice(cluster_facts, health_report),
             )
 
 
-def _compacted_data_damage_advice(cluster_facts: ClusterFacts, node: NodeDamage) -> str:
+def _compacted_data_damage_advice(cluster_facts: ClusterFacts, health_report: NodeDamage) -> str:
     """Return advice for damage in the compacted part of a node's logs, or "" if there is none."""
     node_replicas = (
-        cluster_facts.stored[node.node_id].replicas if node.node_id in cluster_facts.stored else ()
+        cluster_facts.stored[health_report.node_id].replicas
+        if health_report.node_id in cluster_facts.stored
+        else ()
     )
     cleaned_partitions = {
         (replica.topic, replica.partition) for replica in node_replicas if replica.cleaning
     }
     damaged_ranges = [
         damaged_range
-        for damaged_range in node.ranges
+        for damaged_range in health_report.ranges
         if damaged_range.of_snapshot
         and (damaged_range.topic, damaged_range.partition) in cleaned_partitions
     ]

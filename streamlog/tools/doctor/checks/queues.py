@@ -18,9 +18,9 @@ if TYPE_CHECKING:
     from streamlog.client import QueueDescription
 
 UNATTENDED_MS: Final = 300_000
-"""A queue has no workers if a message has been ready for this long and nobody asks for it."""
+"""How long a message must be ready, with no worker asking for it, before the doctor warns."""
 RETENTION_PERCENT_MAX: Final = 50
-"""The doctor warns when a queue's oldest message has used up more of its retention than this."""
+"""The percentage of its topic's retention that a queue's oldest message may use up without a warning."""
 
 
 def queue_problem(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
@@ -140,30 +140,30 @@ def subscription_held(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 def dead_letters(facts: ClusterFacts) -> Iterator[Symptom]:
     """Find dead letters that were neither redriven nor purged, or are in an SQS dead-letter queue."""
-    for name, count in sorted(
+    for name, dead_letter_count in sorted(
         facts.dead_letters.items(), key=lambda name_and_count: -name_and_count[1]
     ):
-        if count:
-            count_prefix = "at least " if count >= DEAD_LETTERS_MAX else ""
+        if dead_letter_count:
+            count_prefix = "at least " if dead_letter_count >= DEAD_LETTERS_MAX else ""
             yield Symptom(
-                f"queue {name} has {count_prefix}{format_count(count, 'dead letter')}",
+                f"queue {name} has {count_prefix}{format_count(dead_letter_count, 'dead letter')}",
                 f"See why they failed ({command('queue dlq list', name)}), fix the cause, and"
                 " redrive them. To discard them instead, use streamlog queue dlq purge.",
                 command("queue dlq redrive", name),
             )
-    for target in {
+    for dead_letter_queue in {
         sqs_queue.name: sqs_queue for sqs_queue in facts.sqs_dead_letters.values()
     }.values():
-        if target.messages:
-            sources = (
+        if dead_letter_queue.messages:
+            source_queue_names = (
                 source_name
                 for source_name, sqs_queue in facts.sqs_dead_letters.items()
-                if sqs_queue.name == target.name
+                if sqs_queue.name == dead_letter_queue.name
             )
             yield Symptom(
-                f"queue {target.name}, the SQS dead-letter queue of {join_first_names(sources)}, holds"
-                f" {format_count(target.messages, 'message')}",
-                f"Look at the messages and fix the cause of their failure. {target.advice}"
+                f"queue {dead_letter_queue.name}, the SQS dead-letter queue of {join_first_names(source_queue_names)}, holds"
+                f" {format_count(dead_letter_queue.messages, 'message')}",
+                f"Look at the messages and fix the cause of their failure. {dead_letter_queue.advice}"
                 " To discard them, call PurgeQueue.",
-                command("queue receive", target.name, number=10),
+                command("queue receive", dead_letter_queue.name, number=10),
             )

@@ -10,10 +10,10 @@ from streamlog.tools.doctor.finding import Symptom
 
 def subject_missing(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Report the topics that validate keys or values against a subject without versions."""
-    for topic, part in cluster_facts.missing_subjects:
-        subject = f"{topic}-{part}"
+    for topic, key_or_value in cluster_facts.missing_subjects:
+        subject = f"{topic}-{key_or_value}"
         yield Symptom(
-            f"topic {topic} validates its {part}s, but the subject {subject} has no versions",
+            f"topic {topic} validates its {key_or_value}s, but the subject {subject} has no versions",
             f"Register a schema in the subject {subject}, or set the topic's"
-            f" {part}.schema.validation to none.",
+            f" {key_or_value}.schema.validation to none.",
         )

@@ -30,10 +30,10 @@ def certificate_expiring(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 
 def certificate_refused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
     """Find the nodes that keep an old certificate, because they cannot use the changed files."""
-    for node in cluster_facts.health_reports:
-        if node.security and (reason := node.security.refused_certificate):
+    for health_report in cluster_facts.health_reports:
+        if health_report.security and (reason := health_report.security.refused_certificate):
             yield Symptom(
-                f"node {node.node_id} refuses its changed certificate files: {reason}",
+                f"node {health_report.node_id} refuses its changed certificate files: {reason}",
                 "Correct the files, or put the previous ones back. The node reads them again by itself.",
             )
 
@@ -41,9 +41,12 @@ def certificate_refused(cluster_facts: ClusterFacts) -> Iterator[Symptom]:
 def _certificates_due_for_renewal(cluster_facts: ClusterFacts) -> list[tuple[int, int]]:
     """Return the milliseconds left and the node id of each certificate that is due for renewal."""
     return sorted(
-        (node.security.certificate_expires_at_ms - cluster_facts.now_ms, node.node_id)
-        for node in cluster_facts.health_reports
-        if node.security and node.security.renewal_due
+        (
+            health_report.security.certificate_expires_at_ms - cluster_facts.now_ms,
+            health_report.node_id,
+        )
+        for health_report in cluster_facts.health_reports
+        if health_report.security and health_report.security.renewal_due
     )
 
 

@@ -1,7 +1,7 @@
-"""Checks of transactions.
+"""The doctor's checks of transactions.
 
-The partitions' leaders report what holds their readers up, so that is found even while a coordinator
-is down. The coordinators add why the transaction has not ended.
+Each partition's leader reports the open transaction that blocks its readers, so such a transaction
+is found even while its coordinator is down. The coordinators add why it has not ended.
 """
 
 from __future__ import annotations

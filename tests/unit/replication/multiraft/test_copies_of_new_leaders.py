@@ -50,8 +50,8 @@ def note_copies(node: Node) -> list[InstallBegin]:
     begun: list[InstallBegin] = []
     host, receives = node.host, node.host.receive_install
 
-    async def noted(node_id: NodeId, bulk: BulkReceiver) -> None:
-        takes = bulk.receive
+    async def noted(node_id: NodeId, install_stream: BulkReceiver) -> None:
+        takes = install_stream.receive
 
         async def receive() -> object:
             message = await takes()
@@ -59,8 +59,8 @@ def note_copies(node: Node) -> list[InstallBegin]:
                 begun.append(message)
             return message
 
-        bulk.receive = receive  # type: ignore[method-assign, assignment]
-        await receives(node_id, bulk)
+        install_stream.receive = receive  # type: ignore[method-assign, assignment]
+        await receives(node_id, install_stream)
 
     host.receive_install = noted  # type: ignore[method-assign]
     return begun

@@ -9,10 +9,10 @@ import pytest
 
 from replication.multiraft import directory as directory_module
 from replication.multiraft.directory import LeaderDirectory, decode_leader_changes
-from replication.multiraft.mesh import FALLBACK_NEIGHBOURS_PER_BEAT, NeighbourMesh
+from replication.multiraft.mesh import FALLBACK_NEIGHBOURS_PER_HEARTBEAT, NeighbourMesh
 from replication.multiraft.reports import (
-    LEADERS_OVER_BUDGET,
-    LEADERS_PER_BEAT,
+    LEADER_CHANGES_PER_HEARTBEAT_INTERVAL,
+    LEADER_CHANGES_PER_THROTTLED_REPORT,
     LEADERS_PER_REPORT,
     ClusterReportReader,
     ClusterReportWriter,
@@ -111,11 +111,14 @@ def test_many_new_readers_share_a_budget():
     directory = LeaderDirectory(10_000)
     for group_id in range(LEADERS_PER_REPORT + 1):
         directory.record_announcement(elected(group_id, 1, 1))
-    writer, full = ClusterReportWriter(1, directory), LEADERS_PER_BEAT // LEADERS_PER_REPORT
+    writer, full = (
+        ClusterReportWriter(1, directory),
+        LEADER_CHANGES_PER_HEARTBEAT_INTERVAL // LEADERS_PER_REPORT,
+    )
     for _ in range(2):
         writer.begin_heartbeat_interval([CONTROLLER])
         ends = [writer.build_report(None, 0).cursor.leaders_end for _ in range(full + 1)]
-        assert ends == [*full * [LEADERS_PER_REPORT], LEADERS_OVER_BUDGET]
+        assert ends == [*full * [LEADERS_PER_REPORT], LEADER_CHANGES_PER_THROTTLED_REPORT]
 
 
 def test_a_controller_reports_only_after_it_has_heard_half_of_the_nodes_for_a_timeout():
@@ -132,7 +135,7 @@ def test_a_node_without_reports_adds_neighbours_gradually():
     writer.begin_heartbeat_interval(NODES)
     mesh.on_report_received(1, writer.build_report(None, 0))
     beat(mesh, BEATS_PER_TIMEOUT + 1)
-    assert mesh.neighbours() == [1, *range(51, 51 + FALLBACK_NEIGHBOURS_PER_BEAT)]
+    assert mesh.neighbours() == [1, *range(51, 51 + FALLBACK_NEIGHBOURS_PER_HEARTBEAT)]
     assert mesh.live_nodes(()) == set(NODES)
     beat(mesh, 100)
     assert len(mesh.neighbours()) == 99

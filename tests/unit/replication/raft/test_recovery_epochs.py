@@ -20,7 +20,7 @@ from replication.raft.events import (
 )
 from replication.raft.messages import AppendEntries, AppendEntriesResponse, VoteRequest
 from replication.raft.recovery_epochs import (
-    RECOVERY_EPOCH_BITS,
+    TERM_ELECTION_COUNT_BITS,
     first_term_of_next_epoch,
     recovery_epoch_of,
 )
@@ -60,10 +60,12 @@ def test_the_first_term_of_an_era() -> None:
     """It is above every term of the recovery epoch before, and differs by the replica that begins
     it."""
     assert (
-        recovery_epoch_of(Term(0)) == recovery_epoch_of(Term((1 << RECOVERY_EPOCH_BITS) - 1)) == 0
+        recovery_epoch_of(Term(0))
+        == recovery_epoch_of(Term((1 << TERM_ELECTION_COUNT_BITS) - 1))
+        == 0
     )
     first = first_term_of_next_epoch(Term(17), ONE)
-    assert first > (1 << RECOVERY_EPOCH_BITS)
+    assert first > (1 << TERM_ELECTION_COUNT_BITS)
     assert recovery_epoch_of(first) == 1
     assert first != first_term_of_next_epoch(Term(17), TWO)
     assert recovery_epoch_of(first_term_of_next_epoch(first, THREE)) == 2

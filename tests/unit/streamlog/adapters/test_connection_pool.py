@@ -31,10 +31,10 @@ def test_grpc_keeps_a_fixed_share():
 
 def test_one_listener_may_take_all_but_the_reserves_of_the_others():
     shared = pool_of("mqtt", "mqtt-ws", "amqp", "kafka")
-    for name in shared.open_by_listener:
+    for name in shared.connection_counts_by_listener:
         while shared.has_room(name):
-            shared.open_by_listener[name] += 1
-    assert list(shared.open_by_listener.values()) == [740, 20, 20, 20]
+            shared.connection_counts_by_listener[name] += 1
+    assert list(shared.connection_counts_by_listener.values()) == [740, 20, 20, 20]
 
 
 async def test_handshakes_wait_their_turn_and_other_addresses_pass(server, monkeypatch):

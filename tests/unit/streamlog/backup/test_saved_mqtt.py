@@ -106,7 +106,7 @@ def test_backlogs_on_disk_are_saved_while_their_subscribers_take_them(
     world.save_around(take_all)
     target = make_world(source=world)
     notes = str(target.restore().notes)
-    largest = max(each.size_bytes for each in hub_state(target).mailboxes.non_empty)
+    largest = max(each.size_bytes for each in hub_state(target).mailboxes.non_empty_mailboxes)
     assert f"the largest MQTT backlog has {largest:,} bytes" in notes
     assert MAILBOXES_TOPIC not in target.topics()
     target.run(1)

@@ -7,7 +7,10 @@ import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.model.command_failure import CommandFailed
-from streamlog.tools.log_inspection.finding import FETCH_FROM_REPLICAS_ADVICE, ONLY_HISTORY_ADVICE
+from streamlog.tools.log_inspection.finding import (
+    FETCH_FROM_REPLICAS_ADVICE,
+    ONLY_REPLICA_HISTORY_DAMAGE_ADVICE,
+)
 from tests.support.command_trees import command_tree, invoke_command
 from tests.support.simulated.compacted_world import CompactedWorld
 from tests.support.simulated.data_directories import export
@@ -121,7 +124,7 @@ def test_a_file_that_differs_from_the_manifest_is_damaged(alone, copy, damage, w
     root, history = copy(alone)
     damage(path := second_file(history))
     (row,) = (each for each in verified(root) if each["verdict"] == "damaged")
-    assert (row["file"], row["next"]) == (str(path), ONLY_HISTORY_ADVICE)
+    assert (row["file"], row["next"]) == (str(path), ONLY_REPLICA_HISTORY_DAMAGE_ADVICE)
     assert what in row["what"]
     assert f"the file is for the offsets from {int(path.stem)} up to " in row["what"]
     assert str(path) in [each["file"] for each in verified(history)]

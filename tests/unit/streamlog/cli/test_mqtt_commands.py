@@ -208,7 +208,7 @@ def test_a_session_is_reported_before_and_while_it_is_full(overflow):
 @proves("mqtt_near_limit", "mqtt session list", "mqtt retained list")
 def test_limits_that_are_nearly_reached_are_reported(world):
     Device(world, "lamp").publish(b"m", key="lamp", retain=1)
-    hub_state(world).session_shares.limit, hub_state(world).retained.memory.limit = 1, 500
+    hub_state(world).session_limit.limit, hub_state(world).retained.memory.limit = 1, 500
     assert ["lamp" in world.type(each.command) for each in world.findings()] == [True, True]
 
 

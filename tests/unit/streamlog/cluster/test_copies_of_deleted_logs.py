@@ -79,8 +79,8 @@ class World(NodeWorld):
         """Write metadata until the other nodes have deleted what is in the first segment here, which
         can save no snapshot: its disk has no room for one, until `has_room`."""
 
-        async def is_full(snapshot_end: LogPosition, data: bytes) -> None:
-            raise DiskFull(len(data), 0)
+        async def is_full(snapshot_end: LogPosition, snapshot_bytes: bytes) -> None:
+            raise DiskFull(len(snapshot_bytes), 0)
 
         log = self.log(self.rotten)
         assert log.start.end == 0

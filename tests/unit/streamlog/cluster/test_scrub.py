@@ -133,7 +133,7 @@ class World:
     @property
     def rounds(self) -> tuple[int, int]:
         """Complete ones and others."""
-        return self.scrubber.complete_rounds, self.scrubber.incomplete_rounds
+        return self.scrubber.complete_round_count, self.scrubber.incomplete_round_count
 
     @property
     def found(self) -> dict[int, list[int]]:
@@ -150,7 +150,7 @@ def test_every_log_is_read_as_far_as_it_is_committed() -> None:
     del trimmed.entries[:5]
     world.scrub()
     assert world.found == {1: [*range(8)], 2: [*range(8)], 3: [5, 6, 7]}
-    assert world.scrubber.complete_rounds == 1
+    assert world.scrubber.complete_round_count == 1
     committed = [
         meta.size_bytes for log in world.logs.values() for meta, _ in log.entries if meta.end <= 8
     ]
@@ -158,7 +158,7 @@ def test_every_log_is_read_as_far_as_it_is_committed() -> None:
     group.commit()
     world.scrub()
     assert world.logs[2].found == [*range(8), *range(9)]
-    assert world.scrubber.complete_rounds == 2
+    assert world.scrubber.complete_round_count == 2
 
 
 @pytest.mark.parametrize("rotten", [False, True])

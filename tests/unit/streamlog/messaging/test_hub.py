@@ -102,7 +102,7 @@ def test_limits_refuse_new_things_and_allow_existing_ones_to_change(world):
     device.subscribe()
     device.publish(b"old", retain=1)
     state = hub_state(world)
-    state.session_shares.limit = state.subscriptions.shares.limit = 1
+    state.session_limit.limit = state.subscriptions.shares.limit = 1
     state.retained.memory.limit = state.forwards.memory.limit = 1
     assert reason_of(Device, world, "new") == "HUB_FULL"
     device = Device(world)
@@ -177,7 +177,7 @@ def test_nothing_is_left_when_sessions_and_messages_have_ended(world, how):
         state.mailboxes.memory,
         state.retained.memory,
         state.forwards.memory,
-        state.session_shares,
+        state.session_limit,
     )
     assert not any(each.holdings() for each in (*parts, core.destinations.unstored_bytes))
     assert not core.mirror.topology.matchers
@@ -223,7 +223,7 @@ def test_a_replica_accepts_the_snapshot_of_a_full_hub(world):
     Device(world)
     state = hub_state(world)
     limits = [each.memory.limit for each in (state.mailboxes, state.retained, state.forwards)]
-    rows = state.session_shares.limit + state.subscriptions.shares.limit
+    rows = state.session_limit.limit + state.subscriptions.shares.limit
     total = limit_with_reserve(sum(limits) + mailboxes.CONNECTED_RESERVE_BYTES + 1_500 * rows)
     assert total < ReplicationSettings().install_snapshot_bytes_max
 
@@ -245,12 +245,12 @@ def test_a_user_who_is_recreated_at_once_inherits_nothing(world):
     world.run(1)
     queues = world.parts(1).messaging.core.mirror.topology.queues
     world.alter(User("u", ()), replace_users=True)  # This changes only the password.
-    assert (hub_state(world).session_shares.holdings(), len(queues)) == ({"u": 1}, 2)
+    assert (hub_state(world).session_limit.holdings(), len(queues)) == ({"u": 1}, 2)
     world.alter(remove=[User("u", ())])
     world.alter(User("u", ()))
     assert not Device(world, user="u").client.is_resumed
     world.run(1)
-    assert (hub_state(world).session_shares.holdings(), len(queues)) == ({"u": 1}, 0)
+    assert (hub_state(world).session_limit.holdings(), len(queues)) == ({"u": 1}, 0)
 
 
 def test_a_user_who_was_deleted_while_no_hub_ran_is_recreated_only_after_its_return(world):
@@ -265,7 +265,7 @@ def test_a_user_who_was_deleted_while_no_hub_ran_is_recreated_only_after_its_ret
         world.alter(User("u", ()))
     world.scheduler.call_later(1, lambda: core.hub_runner.hubs.update({0: hub}))
     world.alter(User("u", ()))
-    assert (hub.state.session_shares.holdings(), core.mirror.topology.queues) == ({}, {})
+    assert (hub.state.session_limit.holdings(), core.mirror.topology.queues) == ({}, {})
 
 
 def test_a_commit_that_keeps_failing_is_logged(world, monkeypatch, caplog):

@@ -5,7 +5,7 @@ from collections import Counter
 
 from replication.tasks import TaskOwner
 from streamlog.messaging.transport.writers import (
-    STARTS_PER_TURN,
+    WRITER_STARTS_PER_LOOP_TURN_MAX,
     BatchWriter,
     WriterResources,
     WriterStartLimiter,
@@ -36,4 +36,4 @@ def test_a_wide_fanout_starts_its_outlets_over_several_turns():
 
     asyncio.run(publish())
     assert stored == [[b"first", b"second"]] * 1_000
-    assert max(turns.values()) <= STARTS_PER_TURN
+    assert max(turns.values()) <= WRITER_STARTS_PER_LOOP_TURN_MAX

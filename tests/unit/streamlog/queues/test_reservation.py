@@ -30,7 +30,8 @@ def queue():
 def early(queue, stream=STREAM, lease_ms=LEASE_MS, after_ms=0):
     now = ClockReading(NOW.monotonic_ms + after_ms, NOW.wall_ms + after_ms)
     return sum(
-        each.message.length for each in queue.lease_early(99, LeaseOptions(lease_ms), stream, now)
+        each.message.length
+        for each in queue.lease_before_commit(99, LeaseOptions(lease_ms), stream, now)
     )
 
 

@@ -144,7 +144,7 @@ def test_a_log_that_is_deleted_while_it_is_scrubbed_raises_no_alarm() -> None:
             await store.delete(group_id)
         assert not round_.done()
         await round_
-        assert (scrubber.complete_rounds, scrubber.incomplete_rounds) == (1, 0)
+        assert (scrubber.complete_round_count, scrubber.incomplete_round_count) == (1, 0)
         assert (store.damage.reported_count, store.damage.unrepaired) == (0, {})
         await store.stop()
 
@@ -172,13 +172,17 @@ def test_too_many_open_files_do_not_end_a_round() -> None:
         disk.faults.hook = hook
         for _ in range(4):
             await scrubber.run_round()
-        assert (scrubber.complete_rounds, scrubber.incomplete_rounds, refused) == (0, 4, 4)
+        assert (scrubber.complete_round_count, scrubber.incomplete_round_count, refused) == (
+            0,
+            4,
+            4,
+        )
         one_log = scrubber.scrubbed_bytes // 4
         assert one_log > ENTRIES * 4_000
         disk.faults.hook = None
         await scrubber.run_round()
         assert scrubber.scrubbed_bytes == 6 * one_log
-        assert scrubber.complete_rounds == 1
+        assert scrubber.complete_round_count == 1
         assert (store.damage.reported_count, store.damage.unrepaired) == (0, {})
         await store.stop()
 

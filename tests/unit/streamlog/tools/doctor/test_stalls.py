@@ -6,7 +6,11 @@ import json
 import pytest
 
 from streamlog.client import Worker
-from streamlog.groups.held import HELD_RANGES_MAX, InProgressOffsetRange, InProgressRecordsTracker
+from streamlog.groups.held import (
+    IN_PROGRESS_RANGES_MAX,
+    InProgressOffsetRange,
+    InProgressRecordsTracker,
+)
 from streamlog.tools.doctor.stalls import UNKNOWN_CAUSE_TEXT
 from tests.support.doctor_commands import proves
 
@@ -178,9 +182,9 @@ def test_a_slow_member_is_not_stuck_and_one_that_keeps_up_reports_nothing(cluste
 def test_a_coordinator_keeps_few_entries_and_counts_only_confirmed_time():
     kept, many = (
         InProgressRecordsTracker(),
-        [InProgressOffsetRange(1, number, 5, 6) for number in range(2 * HELD_RANGES_MAX)],
+        [InProgressOffsetRange(1, number, 5, 6) for number in range(2 * IN_PROGRESS_RANGES_MAX)],
     )
     kept.report(many, 1_000)
-    assert len(kept.durations_ms()) == HELD_RANGES_MAX
+    assert len(kept.durations_ms()) == IN_PROGRESS_RANGES_MAX
     kept.report([many[0], InProgressOffsetRange(1, 1, 6, 7)], 6_000)
     assert list(kept.durations_ms().values()) == [5_000, 0]

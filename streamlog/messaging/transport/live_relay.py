@@ -11,6 +11,7 @@ one for each node. A *route* is the catalog's entry for the identical subscripti
 Invariants:
 - A message is sent again only to a queue group whose chosen node says that nobody took it.
 - A route gets no message while an earlier one may still be resent to it, so it sees them in order.
+- A batch that a broken connection delivers after a newer one is dropped.
 """
 
 from __future__ import annotations
@@ -88,6 +89,8 @@ class LiveRelay:
         self._tasks = tasks
         self.routes = LocalRoutes(mirror, random, tasks)
         self._link_ids = count(_FIRST_BATCH_LINK_ID)
+        self._newest_batch_by_node: dict[int, tuple[int, int]] = {}
+        """The sender's member id and the link id of the newest batch that came from each node."""
         self.subscribers: dict[LiveRecipient, None] = {}
         self.waiting_bytes = self._cut_off_check_count = 0
         self._deliveries_until_yield = STEPS_PER_YIELD
@@ -247,6 +250,8 @@ class LiveRelay:
             if not response_future.done():
                 response_future.set_result(response)
 
+        batch.sender_node = self._mirror.caller.node
+        batch.sender_member = self._mirror.caller.member
         transport.links[link_id] = answered
         transport.send(pb.CarryRequest(link=link_id, live=batch))
         return response_future
@@ -256,6 +261,11 @@ class LiveRelay:
     def handle_batch(self, request: pb.CarryRequest, respond: Respond) -> None:
         """Deliver a batch of messages to this node's subscribers, and then answer the sending node."""
         batch = request.live
+        if batch.sender_node:
+            member_id, link_id = self._newest_batch_by_node.get(batch.sender_node, (0, 0))
+            if member_id == batch.sender_member and link_id > request.link:
+                return  # Its transport has broken, and its sender has counted it as lost.
+            self._newest_batch_by_node[batch.sender_node] = batch.sender_member, request.link
         routes = map(self.routes.by_number.get, batch.routes)
         missed_delivery_indexes = list[int]()
         steps = self._offer_in_steps(

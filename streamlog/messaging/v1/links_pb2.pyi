@@ -54,14 +54,18 @@ class CarryRequest(_message.Message):
     def __init__(self, link: _Optional[int] = ..., call: _Optional[int] = ..., attach: _Optional[_Union[Attach, _Mapping]] = ..., publish: _Optional[_Union[Publish, _Mapping]] = ..., update: _Optional[_Union[Update, _Mapping]] = ..., consume: _Optional[_Union[Consumer, _Mapping]] = ..., seal: _Optional[_Union[Seal, _Mapping]] = ..., query: _Optional[_Union[Query, str]] = ..., browse: _Optional[_Union[Browse, _Mapping]] = ..., verify: _Optional[_Union[Verify, _Mapping]] = ..., session: _Optional[_Union[SessionCall, _Mapping]] = ..., live: _Optional[_Union[LiveBatch, _Mapping]] = ..., take: _Optional[int] = ..., peek: _Optional[int] = ...) -> None: ...
 
 class LiveBatch(_message.Message):
-    __slots__ = ("records", "indexes", "routes")
+    __slots__ = ("records", "indexes", "routes", "sender_node", "sender_member")
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     INDEXES_FIELD_NUMBER: _ClassVar[int]
     ROUTES_FIELD_NUMBER: _ClassVar[int]
+    SENDER_NODE_FIELD_NUMBER: _ClassVar[int]
+    SENDER_MEMBER_FIELD_NUMBER: _ClassVar[int]
     records: _containers.RepeatedScalarFieldContainer[bytes]
     indexes: _containers.RepeatedScalarFieldContainer[int]
     routes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, records: _Optional[_Iterable[bytes]] = ..., indexes: _Optional[_Iterable[int]] = ..., routes: _Optional[_Iterable[int]] = ...) -> None: ...
+    sender_node: int
+    sender_member: int
+    def __init__(self, records: _Optional[_Iterable[bytes]] = ..., indexes: _Optional[_Iterable[int]] = ..., routes: _Optional[_Iterable[int]] = ..., sender_node: _Optional[int] = ..., sender_member: _Optional[int] = ...) -> None: ...
 
 class Attach(_message.Message):
     __slots__ = ("vhost", "queue", "queue_id", "member", "consumers", "held")

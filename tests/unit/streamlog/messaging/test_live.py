@@ -9,6 +9,7 @@ from streamlog.messaging.connection import live_subscriber as subscriber
 from streamlog.messaging.session import EXACT, GLOB, WORDS
 from streamlog.messaging.transport import live_relay as relay
 from streamlog.messaging.transport import live_routes as routes
+from streamlog.messaging.v1.links_pb2 import CarryResponse
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.devices import Device, hub_node
 from tests.support.simulated.messaging_world import numbered, reason_of
@@ -175,3 +176,19 @@ def test_a_node_without_a_majority_closes_its_subscribers(three):
     three.kill(3)
     three.run(25)
     assert reader.ended == ["LEADER_NOT_AVAILABLE"]
+
+
+def test_a_batch_that_its_sender_has_given_up_does_not_follow_a_newer_one(three, monkeypatch):
+    reader, sender = Reader(three, 2), three.connect(1)
+    receiving_relay, delayed_requests = three.parts(2).messaging.core.relay, []
+
+    def delay(request, respond):
+        delayed_requests.append(request)
+        respond(CarryResponse(link=request.link, error={}))
+
+    with monkeypatch.context() as patch:
+        patch.setattr(receiving_relay, "handle_batch", delay)
+        publish(sender, b"old")
+    publish(sender, b"new")
+    three.on(2, receiving_relay.handle_batch, *delayed_requests, lambda _: None)
+    assert reader.take() == [b"new"]

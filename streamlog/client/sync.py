@@ -572,7 +572,8 @@ class Transaction(wrappers.TransactionWrappers):
             buffered_count = 0
             iterator = iter(records)
             while chunk := list(islice(iterator, CHUNK_RECORDS)):
-                buffered_count += self._worker.run(self._aio.send_many(topic, chunk))
+                send_coroutine = self._aio._send_many(topic, chunk, buffered_count)  # noqa: SLF001
+                buffered_count = self._worker.run(send_coroutine)
             return buffered_count
 
     @documented_as(aio_transaction.Transaction.commit_offsets)

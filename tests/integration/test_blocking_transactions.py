@@ -68,6 +68,13 @@ def test_ctrl_c_and_a_failing_iterator_abort(client):
     until(lambda: values(client, topic) == [b"kept"], "the committed record")
 
 
+def test_an_invalid_record_is_named_by_its_index_in_the_whole_call(client):
+    topic = new_topic(client)
+    producer = client.producer(transactional_id=topic)
+    with pytest.raises(TypeError, match=r"record 1,?500"), producer.transaction() as tx:
+        tx.send_many(topic, iter([*[b"valid"] * 1_500, "text"]))
+
+
 def test_ctrl_c_during_the_commit_leaves_it_to_be_resolved(client, monkeypatch):
     topic, end, may_end = (
         new_topic(client),

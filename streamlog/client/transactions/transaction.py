@@ -288,9 +288,15 @@ class Transaction:
             BufferFull: The buffer had no room within `max_block_ms`.
             WrongUse: The transaction is not open.
         """
+        return await self._send_many(topic, records, 0)
+
+    async def _send_many(
+        self, topic: str, records: Iterable[Sendable] | AsyncIterator[Sendable], added_count: int
+    ) -> int:
+        """Continue a call of `send_many` that has added `added_count` records, and return the total."""
         with self._fail_transaction_on_error() as record_producer:
             self._session.note_write(self._end_state)
-            record_count = await record_producer.send_many(topic, records)
+            record_count = await record_producer._send_many(topic, records, added_count)  # noqa: SLF001
             self._is_empty = self._is_empty and not record_count
             return record_count
 

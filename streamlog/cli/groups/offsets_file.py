@@ -125,7 +125,7 @@ def _parse_row(location: str, row: dict[str, Any]) -> tuple[tuple[str, int], int
         raise _invalid_file_error(
             location, f"the partition is {row.get('partition')!r}, which is not a whole number"
         )
-    if offset is None or offset in {"", "-"}:
+    if offset is None or offset in ("", "-"):
         return (topic, partition), None
     parsed_offset = _parse_whole_number(offset)
     if parsed_offset is None or parsed_offset > OFFSET_MAX:

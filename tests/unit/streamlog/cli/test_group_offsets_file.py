@@ -63,6 +63,7 @@ def test_forms(text: str) -> None:
         ("[" * 100_000, "f: invalid JSON"),
         ('{"group": "g"}', "neither a list of offsets nor an object with 'partitions'"),
         ("[3]", "f entry 1: not an object"),
+        ('[{"topic": "t", "partition": 0, "offset": [5]}]', "f entry 1: the offset is [5]"),
         ('[{"topic": "t", "partition": true, "offset": 1}]', "f entry 1: the partition is True"),
         ('[{"topic": "t", "partition": 0.0, "offset": 1}]', "f entry 1: the partition is 0.0"),
         ('[{"topic": 3, "partition": 0, "offset": 1}]', "f entry 1: the topic is 3"),

@@ -181,16 +181,18 @@ test-all: test test-long test-exhaustive  ## Run `test`, `test-long` and `test-e
 
 # Run some tests with the oldest versions of dependencies that pyproject.toml allows.
 # How help is laid out depends on typer's version; old packages warn of what has changed since.
-# The tests of escaping and alerts need packages of the group dev.
+# The other tests that are left out need further extras, or packages of the group dev.
 test-lowest: install
 	$(BIN)/uv venv --quiet --clear --python $(BIN)/python $(VENV)/lowest
 	$(BIN)/uv pip install --quiet --python $(VENV)/lowest --resolution lowest-direct --editable '.[server,postgres]' \
 	  $$($(BIN)/pip freeze | grep -E '^(pytest|hypothesis)')
-	$(VENV)/lowest/bin/python -m pytest -W ignore::DeprecationWarning -n $(JOBS) -rR --reruns $(RERUNS) \
+	$(VENV)/lowest/bin/python -m pytest -W ignore::DeprecationWarning -W ignore::ResourceWarning \
+	  -n $(JOBS) -rfER --reruns $(RERUNS) -k 'not test_a_server_names_the_source' \
 	  tests/unit/streamlog/cli tests/unit/streamlog/client/connections tests/unit/streamlog/adapters \
 	  tests/unit/streamlog/node/metrics --ignore=tests/unit/streamlog/cli/test_help.py \
 	  --ignore=tests/unit/streamlog/cli/test_cli_documentation.py \
-	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/node/metrics/test_alerts.py
+	  --ignore=tests/unit/streamlog/cli/test_escaping.py --ignore=tests/unit/streamlog/node/metrics/test_alerts.py \
+	  --ignore=tests/unit/streamlog/adapters/test_websocket.py --ignore=tests/unit/streamlog/cli/test_record_counts.py
 
 # Run some tests with Python 3.14 and the newest gRPC and protobuf. NEWEST_PYTHON names the interpreter.
 test-newest: install

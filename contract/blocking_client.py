@@ -124,7 +124,7 @@ def module_text() -> str:
             f"class {name}Wrappers:\n"
             f'    """The generated methods of `sync.{name}`."""\n\n'
             f"    _aio: {name}\n"
-            f"    _worker: LoopCalls\n\n" + "\n".join(map(_wrapper_text, members))
+            f"    _loop_calls: LoopCalls\n\n" + "\n".join(map(_wrapper_text, members))
         )
     at_run_time = sorted(each.statement for each in imports if not each.is_for_typing)
     for_typing = sorted(f"    {each.statement}" for each in imports if each.is_for_typing)
@@ -192,13 +192,13 @@ def _statements(member: _Member) -> list[str]:
                 f"{member.full_name} is an asynchronous generator; write its blocking version in"
                 " sync.py, or list it in ASYNCIO_ONLY"
             )
-        return [f"self._worker.run({call})"]
+        return [f"self._loop_calls.run({call})"]
     if member.full_name in THREAD_SAFE:
         return [call]
     if member.full_name in THREAD_SAFE_UNLESS_FORKED:
-        return ["self._worker.check_process()", call]
+        return ["self._loop_calls.check_process()", call]
     function = call.removesuffix("()") if call.endswith("()") else f"lambda: {call}"
-    return [f"self._worker.call({function})"]
+    return [f"self._loop_calls.call({function})"]
 
 
 def _forwarded_arguments(parameters: ast.arguments) -> list[str]:

@@ -94,7 +94,7 @@ class AdminWrappers:
     """The generated methods of `sync.Admin`."""
 
     _aio: Admin
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Admin.create_topic)
     def create_topic(
@@ -110,7 +110,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.create_topic`][streamlog.client.Admin.create_topic] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.create_topic(
                 name,
                 partitions=partitions,
@@ -134,7 +134,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.alter_topic`][streamlog.client.Admin.alter_topic] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.alter_topic(
                 name, config=config, unset=unset, validate_only=validate_only, only_raise=only_raise
             )
@@ -148,7 +148,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.add_partitions`][streamlog.client.Admin.add_partitions] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.add_partitions(name, partitions, validate_only=validate_only)
         )
 
@@ -158,7 +158,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_topic`][streamlog.client.Admin.delete_topic] has the details.
         """
-        self._worker.run(self._aio.delete_topic(name))
+        self._loop_calls.run(self._aio.delete_topic(name))
 
     @wrapper_of(Admin.list_topics)
     def list_topics(self) -> list[TopicListing]:
@@ -166,7 +166,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_topics`][streamlog.client.Admin.list_topics] has the details.
         """
-        return self._worker.run(self._aio.list_topics())
+        return self._loop_calls.run(self._aio.list_topics())
 
     @wrapper_of(Admin.describe_topic)
     def describe_topic(self, name: str) -> TopicDescription:
@@ -174,7 +174,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_topic`][streamlog.client.Admin.describe_topic] has the details.
         """
-        return self._worker.run(self._aio.describe_topic(name))
+        return self._loop_calls.run(self._aio.describe_topic(name))
 
     @wrapper_of(Admin.describe_cluster)
     def describe_cluster(self) -> ClusterDescription:
@@ -182,7 +182,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_cluster`][streamlog.client.Admin.describe_cluster] has the details.
         """
-        return self._worker.run(self._aio.describe_cluster())
+        return self._loop_calls.run(self._aio.describe_cluster())
 
     @wrapper_of(Admin.list_offsets)
     def list_offsets(
@@ -192,7 +192,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_offsets`][streamlog.client.Admin.list_offsets] has the details.
         """
-        return self._worker.run(self._aio.list_offsets(partitions, position))
+        return self._loop_calls.run(self._aio.list_offsets(partitions, position))
 
     @wrapper_of(Admin.trim)
     def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
@@ -200,7 +200,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.trim`][streamlog.client.Admin.trim] has the details.
         """
-        return self._worker.run(self._aio.trim(before))
+        return self._loop_calls.run(self._aio.trim(before))
 
     @wrapper_of(Admin.describe_node)
     def describe_node(self, address: str, topic: str = "") -> NodeReplicas:
@@ -208,7 +208,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_node`][streamlog.client.Admin.describe_node] has the details.
         """
-        return self._worker.run(self._aio.describe_node(address, topic))
+        return self._loop_calls.run(self._aio.describe_node(address, topic))
 
     @wrapper_of(Admin.describe_damage)
     def describe_damage(self, address: str) -> NodeDamage:
@@ -216,7 +216,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_damage`][streamlog.client.Admin.describe_damage] has the details.
         """
-        return self._worker.run(self._aio.describe_damage(address))
+        return self._loop_calls.run(self._aio.describe_damage(address))
 
     @wrapper_of(Admin.describe_replicas)
     def describe_replicas(self, topic: str = "") -> list[ReplicaDescription]:
@@ -224,7 +224,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_replicas`][streamlog.client.Admin.describe_replicas] has the details.
         """
-        return self._worker.run(self._aio.describe_replicas(topic))
+        return self._loop_calls.run(self._aio.describe_replicas(topic))
 
     @wrapper_of(Admin.force_recover)
     def force_recover(
@@ -240,7 +240,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.force_recover`][streamlog.client.Admin.force_recover] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.force_recover(
                 address, topic, partition, accept_data_loss=accept_data_loss, dry_run=dry_run
             )
@@ -254,7 +254,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.force_recover_cluster`][streamlog.client.Admin.force_recover_cluster] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.force_recover_cluster(
                 address, accept_data_loss=accept_data_loss, dry_run=dry_run
             )
@@ -275,7 +275,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.set_node_condition`][streamlog.client.Admin.set_node_condition] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.set_node_condition(
                 node_id,
                 condition,
@@ -300,7 +300,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.drain_node`][streamlog.client.Admin.drain_node] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.drain_node(
                 node_id,
                 replacement_node_id=replacement_node_id,
@@ -323,7 +323,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.begin_maintenance`][streamlog.client.Admin.begin_maintenance] has the details.
         """
-        self._worker.run(
+        self._loop_calls.run(
             self._aio.begin_maintenance(
                 node_id, force=force, validate_only=validate_only, whole_host=whole_host
             )
@@ -337,7 +337,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.return_to_service`][streamlog.client.Admin.return_to_service] has the details.
         """
-        self._worker.run(
+        self._loop_calls.run(
             self._aio.return_to_service(node_id, validate_only=validate_only, whole_host=whole_host)
         )
 
@@ -347,7 +347,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.remove_node`][streamlog.client.Admin.remove_node] has the details.
         """
-        self._worker.run(self._aio.remove_node(node_id, validate_only=validate_only))
+        self._loop_calls.run(self._aio.remove_node(node_id, validate_only=validate_only))
 
     @wrapper_of(Admin.set_controllers)
     def set_controllers(self, node_ids: Sequence[int], *, validate_only: bool = False) -> None:
@@ -355,7 +355,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.set_controllers`][streamlog.client.Admin.set_controllers] has the details.
         """
-        self._worker.run(self._aio.set_controllers(node_ids, validate_only=validate_only))
+        self._loop_calls.run(self._aio.set_controllers(node_ids, validate_only=validate_only))
 
     @wrapper_of(Admin.raise_cluster_version)
     def raise_cluster_version(self, version: int = 0, *, validate_only: bool = False) -> int:
@@ -363,7 +363,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.raise_cluster_version`][streamlog.client.Admin.raise_cluster_version] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.raise_cluster_version(version, validate_only=validate_only)
         )
 
@@ -379,7 +379,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.move_partitions`][streamlog.client.Admin.move_partitions] has the details.
         """
-        self._worker.run(
+        self._loop_calls.run(
             self._aio.move_partitions(assignments, force=force, validate_only=validate_only)
         )
 
@@ -391,7 +391,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.set_replication_factor`][streamlog.client.Admin.set_replication_factor] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.set_replication_factor(topic, replication_factor, validate_only=validate_only)
         )
 
@@ -403,7 +403,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.rebalance`][streamlog.client.Admin.rebalance] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.rebalance(moves_max=moves_max, validate_only=validate_only)
         )
 
@@ -413,7 +413,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_moves`][streamlog.client.Admin.list_moves] has the details.
         """
-        return self._worker.run(self._aio.list_moves(progress=progress))
+        return self._loop_calls.run(self._aio.list_moves(progress=progress))
 
     @wrapper_of(Admin.list_groups)
     def list_groups(self) -> list[GroupListing]:
@@ -421,7 +421,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_groups`][streamlog.client.Admin.list_groups] has the details.
         """
-        return self._worker.run(self._aio.list_groups())
+        return self._loop_calls.run(self._aio.list_groups())
 
     @wrapper_of(Admin.describe_group)
     def describe_group(self, name: str, *, lag: bool = True) -> GroupDescription:
@@ -429,7 +429,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_group`][streamlog.client.Admin.describe_group] has the details.
         """
-        return self._worker.run(self._aio.describe_group(name, lag=lag))
+        return self._loop_calls.run(self._aio.describe_group(name, lag=lag))
 
     @wrapper_of(Admin.group_offsets)
     def group_offsets(self, name: str) -> dict[TopicPartition, CommittedOffset]:
@@ -437,7 +437,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.group_offsets`][streamlog.client.Admin.group_offsets] has the details.
         """
-        return self._worker.run(self._aio.group_offsets(name))
+        return self._loop_calls.run(self._aio.group_offsets(name))
 
     @wrapper_of(Admin.reset_group_offsets)
     def reset_group_offsets(
@@ -447,7 +447,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.reset_group_offsets`][streamlog.client.Admin.reset_group_offsets] has the details.
         """
-        return self._worker.run(self._aio.reset_group_offsets(name, offsets, create=create))
+        return self._loop_calls.run(self._aio.reset_group_offsets(name, offsets, create=create))
 
     @wrapper_of(Admin.delete_group_offsets)
     def delete_group_offsets(self, name: str, partitions: Sequence[tuple[str, int]]) -> int:
@@ -455,7 +455,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_group_offsets`][streamlog.client.Admin.delete_group_offsets] has the details.
         """
-        return self._worker.run(self._aio.delete_group_offsets(name, partitions))
+        return self._loop_calls.run(self._aio.delete_group_offsets(name, partitions))
 
     @wrapper_of(Admin.delete_group)
     def delete_group(self, name: str) -> int:
@@ -463,7 +463,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_group`][streamlog.client.Admin.delete_group] has the details.
         """
-        return self._worker.run(self._aio.delete_group(name))
+        return self._loop_calls.run(self._aio.delete_group(name))
 
     @wrapper_of(Admin.alter_access)
     def alter_access(
@@ -479,7 +479,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.alter_access`][streamlog.client.Admin.alter_access] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.alter_access(
                 put=put,
                 remove=remove,
@@ -502,7 +502,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.create_user`][streamlog.client.Admin.create_user] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.create_user(name, password, roles=roles, validate_only=validate_only)
         )
 
@@ -514,7 +514,9 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.set_password`][streamlog.client.Admin.set_password] has the details.
         """
-        return self._worker.run(self._aio.set_password(name, password, validate_only=validate_only))
+        return self._loop_calls.run(
+            self._aio.set_password(name, password, validate_only=validate_only)
+        )
 
     @wrapper_of(Admin.create_api_key)
     def create_api_key(
@@ -530,7 +532,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.create_api_key`][streamlog.client.Admin.create_api_key] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.create_api_key(
                 user,
                 expires_at_ms=expires_at_ms,
@@ -546,7 +548,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_access`][streamlog.client.Admin.describe_access] has the details.
         """
-        return self._worker.run(self._aio.describe_access())
+        return self._loop_calls.run(self._aio.describe_access())
 
     @wrapper_of(Admin.check_access)
     def check_access(
@@ -556,7 +558,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.check_access`][streamlog.client.Admin.check_access] has the details.
         """
-        return self._worker.run(self._aio.check_access(resource_type, name, user=user))
+        return self._loop_calls.run(self._aio.check_access(resource_type, name, user=user))
 
     @wrapper_of(Admin.who_am_i)
     def who_am_i(self) -> Identity:
@@ -564,7 +566,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.who_am_i`][streamlog.client.Admin.who_am_i] has the details.
         """
-        return self._worker.run(self._aio.who_am_i())
+        return self._loop_calls.run(self._aio.who_am_i())
 
     @wrapper_of(Admin.list_dead_letters)
     def list_dead_letters(
@@ -574,7 +576,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_dead_letters`][streamlog.client.Admin.list_dead_letters] has the details.
         """
-        return self._worker.run(self._aio.list_dead_letters(name, where=where, limit=limit))
+        return self._loop_calls.run(self._aio.list_dead_letters(name, where=where, limit=limit))
 
     @wrapper_of(Admin.redrive_dead_letters)
     def redrive_dead_letters(
@@ -591,7 +593,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.redrive_dead_letters`][streamlog.client.Admin.redrive_dead_letters] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.redrive_dead_letters(
                 name,
                 where=where,
@@ -615,7 +617,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.purge_dead_letters`][streamlog.client.Admin.purge_dead_letters] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.purge_dead_letters(
                 name, where=where, limit=limit, validate_only=validate_only
             )
@@ -638,7 +640,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.create_queue`][streamlog.client.Admin.create_queue] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.create_queue(
                 name,
                 topic=topic,
@@ -668,7 +670,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.alter_queue`][streamlog.client.Admin.alter_queue] has the details.
         """
-        self._worker.run(
+        self._loop_calls.run(
             self._aio.alter_queue(
                 name,
                 settings=settings,
@@ -687,7 +689,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_queue`][streamlog.client.Admin.delete_queue] has the details.
         """
-        self._worker.run(self._aio.delete_queue(name))
+        self._loop_calls.run(self._aio.delete_queue(name))
 
     @wrapper_of(Admin.purge_queue)
     def purge_queue(self, name: str) -> None:
@@ -695,7 +697,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.purge_queue`][streamlog.client.Admin.purge_queue] has the details.
         """
-        self._worker.run(self._aio.purge_queue(name))
+        self._loop_calls.run(self._aio.purge_queue(name))
 
     @wrapper_of(Admin.seek_queue)
     def seek_queue(self, name: str, timestamp_ms: int | datetime) -> None:
@@ -703,7 +705,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.seek_queue`][streamlog.client.Admin.seek_queue] has the details.
         """
-        self._worker.run(self._aio.seek_queue(name, timestamp_ms))
+        self._loop_calls.run(self._aio.seek_queue(name, timestamp_ms))
 
     @wrapper_of(Admin.describe_queue)
     def describe_queue(self, name: str) -> QueueDescription:
@@ -711,7 +713,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_queue`][streamlog.client.Admin.describe_queue] has the details.
         """
-        return self._worker.run(self._aio.describe_queue(name))
+        return self._loop_calls.run(self._aio.describe_queue(name))
 
     @wrapper_of(Admin.list_queues)
     def list_queues(self, prefix: str = "") -> list[QueueDescription]:
@@ -719,7 +721,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_queues`][streamlog.client.Admin.list_queues] has the details.
         """
-        return self._worker.run(self._aio.list_queues(prefix))
+        return self._loop_calls.run(self._aio.list_queues(prefix))
 
     @wrapper_of(Admin.erase_keys)
     def erase_keys(self, topic: str, keys: Iterable[bytes | str], *, reference: str = "") -> str:
@@ -727,7 +729,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.erase_keys`][streamlog.client.Admin.erase_keys] has the details.
         """
-        return self._worker.run(self._aio.erase_keys(topic, keys, reference=reference))
+        return self._loop_calls.run(self._aio.erase_keys(topic, keys, reference=reference))
 
     @wrapper_of(Admin.check_erasure)
     def check_erasure(self, topic: str, receipt: str) -> ErasureReport:
@@ -735,7 +737,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.check_erasure`][streamlog.client.Admin.check_erasure] has the details.
         """
-        return self._worker.run(self._aio.check_erasure(topic, receipt))
+        return self._loop_calls.run(self._aio.check_erasure(topic, receipt))
 
     @wrapper_of(Admin.bind_mqtt)
     def bind_mqtt(
@@ -750,7 +752,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.bind_mqtt`][streamlog.client.Admin.bind_mqtt] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.bind_mqtt(topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost)
         )
 
@@ -767,7 +769,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.unbind_mqtt`][streamlog.client.Admin.unbind_mqtt] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.unbind_mqtt(
                 topic_filter, to_topic=to_topic, from_topic=from_topic, vhost=vhost
             )
@@ -779,7 +781,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_mqtt_bindings`][streamlog.client.Admin.list_mqtt_bindings] has the details.
         """
-        return self._worker.run(self._aio.list_mqtt_bindings(vhost=vhost))
+        return self._loop_calls.run(self._aio.list_mqtt_bindings(vhost=vhost))
 
     @wrapper_of(Admin.describe_mqtt)
     def describe_mqtt(self) -> MqttUsage:
@@ -787,7 +789,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_mqtt`][streamlog.client.Admin.describe_mqtt] has the details.
         """
-        return self._worker.run(self._aio.describe_mqtt())
+        return self._loop_calls.run(self._aio.describe_mqtt())
 
     @wrapper_of(Admin.list_mqtt_sessions)
     def list_mqtt_sessions(
@@ -803,7 +805,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_mqtt_sessions`][streamlog.client.Admin.list_mqtt_sessions] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.list_mqtt_sessions(
                 vhost=vhost, user=user, client_id=client_id, only_full=only_full, limit=limit
             )
@@ -815,7 +817,9 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_mqtt_session`][streamlog.client.Admin.delete_mqtt_session] has the details.
         """
-        return self._worker.run(self._aio.delete_mqtt_session(client_id, user=user, vhost=vhost))
+        return self._loop_calls.run(
+            self._aio.delete_mqtt_session(client_id, user=user, vhost=vhost)
+        )
 
     @wrapper_of(Admin.list_retained_messages)
     def list_retained_messages(
@@ -830,7 +834,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_retained_messages`][streamlog.client.Admin.list_retained_messages] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.list_retained_messages(
                 topic_filter, vhost=vhost, payload_bytes=payload_bytes, limit=limit
             )
@@ -844,7 +848,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_retained_messages`][streamlog.client.Admin.delete_retained_messages] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.delete_retained_messages(
                 topic_filter, vhost=vhost, validate_only=validate_only
             )
@@ -856,7 +860,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_messaging`][streamlog.client.Admin.describe_messaging] has the details.
         """
-        return self._worker.run(self._aio.describe_messaging())
+        return self._loop_calls.run(self._aio.describe_messaging())
 
     @wrapper_of(Admin.list_virtual_hosts)
     def list_virtual_hosts(self) -> list[VirtualHost]:
@@ -864,7 +868,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_virtual_hosts`][streamlog.client.Admin.list_virtual_hosts] has the details.
         """
-        return self._worker.run(self._aio.list_virtual_hosts())
+        return self._loop_calls.run(self._aio.list_virtual_hosts())
 
     @wrapper_of(Admin.create_virtual_host)
     def create_virtual_host(self, name: str) -> bool:
@@ -872,7 +876,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.create_virtual_host`][streamlog.client.Admin.create_virtual_host] has the details.
         """
-        return self._worker.run(self._aio.create_virtual_host(name))
+        return self._loop_calls.run(self._aio.create_virtual_host(name))
 
     @wrapper_of(Admin.delete_virtual_host)
     def delete_virtual_host(self, name: str) -> bool:
@@ -880,7 +884,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_virtual_host`][streamlog.client.Admin.delete_virtual_host] has the details.
         """
-        return self._worker.run(self._aio.delete_virtual_host(name))
+        return self._loop_calls.run(self._aio.delete_virtual_host(name))
 
     @wrapper_of(Admin.list_exchanges)
     def list_exchanges(
@@ -890,7 +894,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_exchanges`][streamlog.client.Admin.list_exchanges] has the details.
         """
-        return self._worker.run(self._aio.list_exchanges(vhost=vhost, name=name))
+        return self._loop_calls.run(self._aio.list_exchanges(vhost=vhost, name=name))
 
     @wrapper_of(Admin.declare_exchange)
     def declare_exchange(
@@ -908,7 +912,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.declare_exchange`][streamlog.client.Admin.declare_exchange] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.declare_exchange(
                 name,
                 exchange_type,
@@ -926,7 +930,9 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_exchange`][streamlog.client.Admin.delete_exchange] has the details.
         """
-        return self._worker.run(self._aio.delete_exchange(name, vhost=vhost, if_unused=if_unused))
+        return self._loop_calls.run(
+            self._aio.delete_exchange(name, vhost=vhost, if_unused=if_unused)
+        )
 
     @wrapper_of(Admin.list_messaging_queues)
     def list_messaging_queues(
@@ -936,7 +942,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_messaging_queues`][streamlog.client.Admin.list_messaging_queues] has the details.
         """
-        return self._worker.run(self._aio.list_messaging_queues(vhost=vhost, name=name))
+        return self._loop_calls.run(self._aio.list_messaging_queues(vhost=vhost, name=name))
 
     @wrapper_of(Admin.declare_messaging_queue)
     def declare_messaging_queue(
@@ -952,7 +958,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.declare_messaging_queue`][streamlog.client.Admin.declare_messaging_queue] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.declare_messaging_queue(
                 name, vhost=vhost, durable=durable, auto_delete=auto_delete, arguments=arguments
             )
@@ -964,7 +970,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.purge_messaging_queue`][streamlog.client.Admin.purge_messaging_queue] has the details.
         """
-        return self._worker.run(self._aio.purge_messaging_queue(name, vhost=vhost))
+        return self._loop_calls.run(self._aio.purge_messaging_queue(name, vhost=vhost))
 
     @wrapper_of(Admin.delete_messaging_queue)
     def delete_messaging_queue(
@@ -974,7 +980,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_messaging_queue`][streamlog.client.Admin.delete_messaging_queue] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.delete_messaging_queue(
                 name, vhost=vhost, if_unused=if_unused, if_empty=if_empty
             )
@@ -988,7 +994,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_bindings`][streamlog.client.Admin.list_bindings] has the details.
         """
-        return self._worker.run(self._aio.list_bindings(vhost=vhost, kind=kind, name=name))
+        return self._loop_calls.run(self._aio.list_bindings(vhost=vhost, kind=kind, name=name))
 
     @wrapper_of(Admin.declare_binding)
     def declare_binding(
@@ -1006,7 +1012,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.declare_binding`][streamlog.client.Admin.declare_binding] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.declare_binding(
                 source,
                 destination,
@@ -1034,7 +1040,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_binding`][streamlog.client.Admin.delete_binding] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.delete_binding(
                 source,
                 destination,
@@ -1052,7 +1058,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_connections`][streamlog.client.Admin.list_connections] has the details.
         """
-        return self._worker.run(self._aio.list_connections(vhost=vhost))
+        return self._loop_calls.run(self._aio.list_connections(vhost=vhost))
 
     @wrapper_of(Admin.close_connection)
     def close_connection(self, connection_id: str, *, reason: str = "") -> bool:
@@ -1060,7 +1066,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.close_connection`][streamlog.client.Admin.close_connection] has the details.
         """
-        return self._worker.run(self._aio.close_connection(connection_id, reason=reason))
+        return self._loop_calls.run(self._aio.close_connection(connection_id, reason=reason))
 
     @wrapper_of(Admin.list_consumers)
     def list_consumers(
@@ -1070,7 +1076,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_consumers`][streamlog.client.Admin.list_consumers] has the details.
         """
-        return self._worker.run(self._aio.list_consumers(vhost=vhost, queue=queue))
+        return self._loop_calls.run(self._aio.list_consumers(vhost=vhost, queue=queue))
 
     @wrapper_of(Admin.metric_history)
     def metric_history(self, topic: str | None = None, group: str | None = None) -> list[Series]:
@@ -1078,7 +1084,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.metric_history`][streamlog.client.Admin.metric_history] has the details.
         """
-        return self._worker.run(self._aio.metric_history(topic, group))
+        return self._loop_calls.run(self._aio.metric_history(topic, group))
 
     @wrapper_of(Admin.queue_history)
     def queue_history(self, name: str) -> list[Series]:
@@ -1086,7 +1092,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.queue_history`][streamlog.client.Admin.queue_history] has the details.
         """
-        return self._worker.run(self._aio.queue_history(name))
+        return self._loop_calls.run(self._aio.queue_history(name))
 
     @wrapper_of(Admin.topic_rates)
     def topic_rates(self) -> dict[str, TopicRates]:
@@ -1094,7 +1100,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.topic_rates`][streamlog.client.Admin.topic_rates] has the details.
         """
-        return self._worker.run(self._aio.topic_rates())
+        return self._loop_calls.run(self._aio.topic_rates())
 
     @wrapper_of(Admin.peek_queue)
     def peek_queue(self, name: str, limit: int = 10) -> list[PeekedMessage]:
@@ -1102,7 +1108,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.peek_queue`][streamlog.client.Admin.peek_queue] has the details.
         """
-        return self._worker.run(self._aio.peek_queue(name, limit))
+        return self._loop_calls.run(self._aio.peek_queue(name, limit))
 
     @wrapper_of(Admin.register_schema)
     def register_schema(
@@ -1117,7 +1123,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.register_schema`][streamlog.client.Admin.register_schema] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.register_schema(subject, schema, normalize=normalize, version=version)
         )
 
@@ -1135,7 +1141,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.import_schema`][streamlog.client.Admin.import_schema] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.import_schema(subject, schema, schema_id, version=version, deleted=deleted)
         )
 
@@ -1153,7 +1159,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.find_schema`][streamlog.client.Admin.find_schema] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.find_schema(
                 subject,
                 schema,
@@ -1171,7 +1177,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.check_compatibility`][streamlog.client.Admin.check_compatibility] has the details.
         """
-        return self._worker.run(self._aio.check_compatibility(subject, schema, version=version))
+        return self._loop_calls.run(self._aio.check_compatibility(subject, schema, version=version))
 
     @wrapper_of(Admin.get_schema)
     def get_schema(self, schema_id: int, *, serialized: bool = False) -> SchemaDefinition:
@@ -1179,7 +1185,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.get_schema`][streamlog.client.Admin.get_schema] has the details.
         """
-        return self._worker.run(self._aio.get_schema(schema_id, serialized=serialized))
+        return self._loop_calls.run(self._aio.get_schema(schema_id, serialized=serialized))
 
     @wrapper_of(Admin.list_schema_uses)
     def list_schema_uses(
@@ -1189,7 +1195,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_schema_uses`][streamlog.client.Admin.list_schema_uses] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.list_schema_uses(schema_id, include_deleted=include_deleted)
         )
 
@@ -1201,7 +1207,9 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_subjects`][streamlog.client.Admin.list_subjects] has the details.
         """
-        return self._worker.run(self._aio.list_subjects(prefix, include_deleted=include_deleted))
+        return self._loop_calls.run(
+            self._aio.list_subjects(prefix, include_deleted=include_deleted)
+        )
 
     @wrapper_of(Admin.list_subject_versions)
     def list_subject_versions(
@@ -1211,7 +1219,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_subject_versions`][streamlog.client.Admin.list_subject_versions] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.list_subject_versions(subject, include_deleted=include_deleted)
         )
 
@@ -1228,7 +1236,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.get_subject_version`][streamlog.client.Admin.get_subject_version] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.get_subject_version(
                 subject, version, include_deleted=include_deleted, serialized=serialized
             )
@@ -1240,7 +1248,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_referrers`][streamlog.client.Admin.list_referrers] has the details.
         """
-        return self._worker.run(self._aio.list_referrers(subject, version))
+        return self._loop_calls.run(self._aio.list_referrers(subject, version))
 
     @wrapper_of(Admin.delete_subject)
     def delete_subject(
@@ -1255,7 +1263,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.delete_subject`][streamlog.client.Admin.delete_subject] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.delete_subject(
                 subject, version=version, permanent=permanent, validate_only=validate_only
             )
@@ -1267,7 +1275,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.get_subject_config`][streamlog.client.Admin.get_subject_config] has the details.
         """
-        return self._worker.run(self._aio.get_subject_config(subject))
+        return self._loop_calls.run(self._aio.get_subject_config(subject))
 
     @wrapper_of(Admin.alter_subject_config)
     def alter_subject_config(
@@ -1284,7 +1292,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.alter_subject_config`][streamlog.client.Admin.alter_subject_config] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.alter_subject_config(
                 subject,
                 compatibility=compatibility,
@@ -1301,7 +1309,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.list_transactions`][streamlog.client.Admin.list_transactions] has the details.
         """
-        return self._worker.run(self._aio.list_transactions(include_idle=include_idle))
+        return self._loop_calls.run(self._aio.list_transactions(include_idle=include_idle))
 
     @wrapper_of(Admin.describe_transaction)
     def describe_transaction(self, transactional_id: str) -> TransactionDescription:
@@ -1309,7 +1317,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.describe_transaction`][streamlog.client.Admin.describe_transaction] has the details.
         """
-        return self._worker.run(self._aio.describe_transaction(transactional_id))
+        return self._loop_calls.run(self._aio.describe_transaction(transactional_id))
 
     @wrapper_of(Admin.abort_transaction)
     def abort_transaction(
@@ -1324,7 +1332,7 @@ class AdminWrappers:
 
         The asyncio client's [`Admin.abort_transaction`][streamlog.client.Admin.abort_transaction] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.abort_transaction(
                 transactional_id, serial=serial, lost_only=lost_only, validate_only=validate_only
             )
@@ -1335,7 +1343,7 @@ class ClientWrappers:
     """The generated methods of `sync.Client`."""
 
     _aio: Client
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Client.request)
     def request(
@@ -1351,7 +1359,7 @@ class ClientWrappers:
 
         The asyncio client's [`Client.request`][streamlog.client.Client.request] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.request(topic, value, key=key, headers=headers, timeout=timeout)
         )
 
@@ -1370,7 +1378,7 @@ class ClientWrappers:
 
         The asyncio client's [`Client.request_many`][streamlog.client.Client.request_many] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.request_many(
                 topic, value, key=key, headers=headers, replies=replies, timeout=timeout
             )
@@ -1391,7 +1399,7 @@ class ClientWrappers:
 
         The asyncio client's [`Client.serializer`][streamlog.client.Client.serializer] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.serializer(
                 subject,
                 schema,
@@ -1418,7 +1426,7 @@ class ClientWrappers:
 
         The asyncio client's [`Client.schedule`][streamlog.client.Client.schedule] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.schedule(
                 topic, value, key=key, headers=headers, delay=delay, at=at, message_id=message_id
             )
@@ -1440,7 +1448,7 @@ class ClientWrappers:
 
         The asyncio client's [`Client.try_schedule`][streamlog.client.Client.try_schedule] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.try_schedule(
                 topic, value, message_id=message_id, key=key, headers=headers, delay=delay, at=at
             )
@@ -1454,7 +1462,9 @@ class ClientWrappers:
 
         The asyncio client's [`Client.list_scheduled`][streamlog.client.Client.list_scheduled] has the details.
         """
-        return self._worker.run(self._aio.list_scheduled(topic, limit=limit, page_token=page_token))
+        return self._loop_calls.run(
+            self._aio.list_scheduled(topic, limit=limit, page_token=page_token)
+        )
 
     @wrapper_of(Client.cancel_scheduled)
     def cancel_scheduled(self, topic: str, message_id: str) -> bool:
@@ -1462,7 +1472,7 @@ class ClientWrappers:
 
         The asyncio client's [`Client.cancel_scheduled`][streamlog.client.Client.cancel_scheduled] has the details.
         """
-        return self._worker.run(self._aio.cancel_scheduled(topic, message_id))
+        return self._loop_calls.run(self._aio.cancel_scheduled(topic, message_id))
 
     @wrapper_of(Client.reschedule)
     def reschedule(
@@ -1477,14 +1487,14 @@ class ClientWrappers:
 
         The asyncio client's [`Client.reschedule`][streamlog.client.Client.reschedule] has the details.
         """
-        return self._worker.run(self._aio.reschedule(topic, message_id, delay=delay, at=at))
+        return self._loop_calls.run(self._aio.reschedule(topic, message_id, delay=delay, at=at))
 
 
 class ConsumerWrappers:
     """The generated methods of `sync.Consumer`."""
 
     _aio: Consumer
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Consumer.getone)
     def getone(self, *, timeout_ms: Milliseconds | None = None) -> ConsumerRecord | None:
@@ -1492,7 +1502,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.getone`][streamlog.client.Consumer.getone] has the details.
         """
-        return self._worker.run(self._aio.getone(timeout_ms=timeout_ms))
+        return self._loop_calls.run(self._aio.getone(timeout_ms=timeout_ms))
 
     @wrapper_of(Consumer.getmany)
     def getmany(
@@ -1502,7 +1512,9 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.getmany`][streamlog.client.Consumer.getmany] has the details.
         """
-        return self._worker.run(self._aio.getmany(max_records=max_records, timeout_ms=timeout_ms))
+        return self._loop_calls.run(
+            self._aio.getmany(max_records=max_records, timeout_ms=timeout_ms)
+        )
 
     @wrapper_of(Consumer.traced)
     def traced(self, record: ConsumerRecord) -> AbstractContextManager[None]:
@@ -1518,7 +1530,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.subscribe`][streamlog.client.Consumer.subscribe] has the details.
         """
-        self._worker.run(self._aio.subscribe(topics, pattern=pattern))
+        self._loop_calls.run(self._aio.subscribe(topics, pattern=pattern))
 
     @wrapper_of(Consumer.commit)
     def commit(self, offsets: OffsetsToCommit | None = None) -> None:
@@ -1526,7 +1538,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.commit`][streamlog.client.Consumer.commit] has the details.
         """
-        self._worker.run(self._aio.commit(offsets))
+        self._loop_calls.run(self._aio.commit(offsets))
 
     @wrapper_of(Consumer.commit_nowait)
     def commit_nowait(
@@ -1536,7 +1548,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.commit_nowait`][streamlog.client.Consumer.commit_nowait] has the details.
         """
-        self._worker.call(lambda: self._aio.commit_nowait(offsets, on_commit))
+        self._loop_calls.call(lambda: self._aio.commit_nowait(offsets, on_commit))
 
     @wrapper_of(Consumer.committed)
     def committed(
@@ -1546,7 +1558,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.committed`][streamlog.client.Consumer.committed] has the details.
         """
-        return self._worker.run(self._aio.committed(partitions))
+        return self._loop_calls.run(self._aio.committed(partitions))
 
     @wrapper_of(Consumer.lag)
     def lag(self) -> dict[TopicPartition, int]:
@@ -1554,12 +1566,12 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.lag`][streamlog.client.Consumer.lag] has the details.
         """
-        return self._worker.call(self._aio.lag)
+        return self._loop_calls.call(self._aio.lag)
 
     @property
     def membership(self) -> MembershipView:
         """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
-        return self._worker.call(lambda: self._aio.membership)
+        return self._loop_calls.call(lambda: self._aio.membership)
 
     @wrapper_of(Consumer.assign)
     def assign(
@@ -1569,7 +1581,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.assign`][streamlog.client.Consumer.assign] has the details.
         """
-        self._worker.call(lambda: self._aio.assign(partitions, start=start))
+        self._loop_calls.call(lambda: self._aio.assign(partitions, start=start))
 
     @wrapper_of(Consumer.partitions_for)
     def partitions_for(self, topic: str) -> list[int]:
@@ -1577,7 +1589,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.partitions_for`][streamlog.client.Consumer.partitions_for] has the details.
         """
-        return self._worker.run(self._aio.partitions_for(topic))
+        return self._loop_calls.run(self._aio.partitions_for(topic))
 
     @wrapper_of(Consumer.seek)
     def seek(self, partition: tuple[str, int], offset: int) -> None:
@@ -1585,7 +1597,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.seek`][streamlog.client.Consumer.seek] has the details.
         """
-        self._worker.run(self._aio.seek(partition, offset))
+        self._loop_calls.run(self._aio.seek(partition, offset))
 
     @wrapper_of(Consumer.seek_to_beginning)
     def seek_to_beginning(self, *partitions: Partitions) -> None:
@@ -1593,7 +1605,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.seek_to_beginning`][streamlog.client.Consumer.seek_to_beginning] has the details.
         """
-        self._worker.run(self._aio.seek_to_beginning(*partitions))
+        self._loop_calls.run(self._aio.seek_to_beginning(*partitions))
 
     @wrapper_of(Consumer.seek_to_end)
     def seek_to_end(self, *partitions: Partitions) -> None:
@@ -1601,7 +1613,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.seek_to_end`][streamlog.client.Consumer.seek_to_end] has the details.
         """
-        self._worker.run(self._aio.seek_to_end(*partitions))
+        self._loop_calls.run(self._aio.seek_to_end(*partitions))
 
     @wrapper_of(Consumer.seek_to_time)
     def seek_to_time(self, times_ms: Mapping[tuple[str, int], TimeMs]) -> None:
@@ -1609,7 +1621,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.seek_to_time`][streamlog.client.Consumer.seek_to_time] has the details.
         """
-        self._worker.run(self._aio.seek_to_time(times_ms))
+        self._loop_calls.run(self._aio.seek_to_time(times_ms))
 
     @wrapper_of(Consumer.position)
     def position(self, partition: tuple[str, int]) -> int:
@@ -1617,7 +1629,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.position`][streamlog.client.Consumer.position] has the details.
         """
-        return self._worker.run(self._aio.position(partition))
+        return self._loop_calls.run(self._aio.position(partition))
 
     @wrapper_of(Consumer.beginning_offsets)
     def beginning_offsets(self, partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, int]:
@@ -1625,7 +1637,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.beginning_offsets`][streamlog.client.Consumer.beginning_offsets] has the details.
         """
-        return self._worker.run(self._aio.beginning_offsets(partitions))
+        return self._loop_calls.run(self._aio.beginning_offsets(partitions))
 
     @wrapper_of(Consumer.end_offsets)
     def end_offsets(self, partitions: Iterable[tuple[str, int]]) -> dict[TopicPartition, int]:
@@ -1633,7 +1645,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.end_offsets`][streamlog.client.Consumer.end_offsets] has the details.
         """
-        return self._worker.run(self._aio.end_offsets(partitions))
+        return self._loop_calls.run(self._aio.end_offsets(partitions))
 
     @wrapper_of(Consumer.offsets_for_times)
     def offsets_for_times(
@@ -1643,7 +1655,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.offsets_for_times`][streamlog.client.Consumer.offsets_for_times] has the details.
         """
-        return self._worker.run(self._aio.offsets_for_times(times_ms))
+        return self._loop_calls.run(self._aio.offsets_for_times(times_ms))
 
     @wrapper_of(Consumer.pause)
     def pause(self, *partitions: Partitions) -> None:
@@ -1651,7 +1663,7 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.pause`][streamlog.client.Consumer.pause] has the details.
         """
-        self._worker.call(lambda: self._aio.pause(*partitions))
+        self._loop_calls.call(lambda: self._aio.pause(*partitions))
 
     @wrapper_of(Consumer.resume)
     def resume(self, *partitions: Partitions) -> None:
@@ -1659,14 +1671,14 @@ class ConsumerWrappers:
 
         The asyncio client's [`Consumer.resume`][streamlog.client.Consumer.resume] has the details.
         """
-        self._worker.call(lambda: self._aio.resume(*partitions))
+        self._loop_calls.call(lambda: self._aio.resume(*partitions))
 
 
 class ProducerWrappers:
     """The generated methods of `sync.Producer`."""
 
     _aio: Producer
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Producer.send)
     def send(
@@ -1685,7 +1697,7 @@ class ProducerWrappers:
 
         The asyncio client's [`Producer.send`][streamlog.client.Producer.send] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.send(
                 topic,
                 value,
@@ -1712,7 +1724,7 @@ class ProducerWrappers:
 
         The asyncio client's [`Producer.append_batch`][streamlog.client.Producer.append_batch] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.append_batch(
                 topic, partition, records, headers=headers, expected_end_offset=expected_end_offset
             )
@@ -1729,14 +1741,14 @@ class ProducerWrappers:
 
         The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
         """
-        return self._worker.call(lambda: self._aio.last_error)
+        return self._loop_calls.call(lambda: self._aio.last_error)
 
 
 class QueueWrappers:
     """The generated methods of `sync.Queue`."""
 
     _aio: Queue
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Queue.send)
     def send(
@@ -1754,7 +1766,7 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.send`][streamlog.client.Queue.send] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.send(
                 value, key=key, headers=headers, delay=delay, at=at, priority=priority, topic=topic
             )
@@ -1774,7 +1786,7 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.ack`][streamlog.client.Queue.ack] has the details.
         """
-        return self._worker.run(self._aio.ack(messages))
+        return self._loop_calls.run(self._aio.ack(messages))
 
     @wrapper_of(Queue.ack_nowait)
     def ack_nowait(self, messages: Messages) -> None:
@@ -1782,7 +1794,7 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.ack_nowait`][streamlog.client.Queue.ack_nowait] has the details.
         """
-        self._worker.call(lambda: self._aio.ack_nowait(messages))
+        self._loop_calls.call(lambda: self._aio.ack_nowait(messages))
 
     @wrapper_of(Queue.nack)
     def nack(
@@ -1792,7 +1804,7 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.nack`][streamlog.client.Queue.nack] has the details.
         """
-        return self._worker.run(self._aio.nack(messages, delay=delay, error=error))
+        return self._loop_calls.run(self._aio.nack(messages, delay=delay, error=error))
 
     @wrapper_of(Queue.reject)
     def reject(self, messages: Messages, error: object = "") -> bool:
@@ -1800,7 +1812,7 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.reject`][streamlog.client.Queue.reject] has the details.
         """
-        return self._worker.run(self._aio.reject(messages, error))
+        return self._loop_calls.run(self._aio.reject(messages, error))
 
     @wrapper_of(Queue.release)
     def release(self, messages: Messages) -> bool:
@@ -1808,7 +1820,7 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.release`][streamlog.client.Queue.release] has the details.
         """
-        return self._worker.run(self._aio.release(messages))
+        return self._loop_calls.run(self._aio.release(messages))
 
     @wrapper_of(Queue.extend)
     def extend(self, messages: Messages, duration: Duration | None = None) -> bool:
@@ -1816,14 +1828,14 @@ class QueueWrappers:
 
         The asyncio client's [`Queue.extend`][streamlog.client.Queue.extend] has the details.
         """
-        return self._worker.run(self._aio.extend(messages, duration))
+        return self._loop_calls.run(self._aio.extend(messages, duration))
 
 
 class ReadingWrappers:
     """The generated methods of `sync.Reading`."""
 
     _aio: Reading
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @property
     def progress(self) -> ReadingProgress:
@@ -1838,7 +1850,7 @@ class ReadingWrappers:
 
         The asyncio client's [`Reading.to_arrow`][streamlog.client.Reading.to_arrow] has the details.
         """
-        return self._worker.run(
+        return self._loop_calls.run(
             self._aio.to_arrow(values, keep_invalid=keep_invalid, threads=threads)
         )
 
@@ -1848,7 +1860,9 @@ class ReadingWrappers:
 
         The asyncio client's [`Reading.json_schema`][streamlog.client.Reading.json_schema] has the details.
         """
-        return self._worker.run(self._aio.json_schema(keep_invalid=keep_invalid, threads=threads))
+        return self._loop_calls.run(
+            self._aio.json_schema(keep_invalid=keep_invalid, threads=threads)
+        )
 
     @wrapper_of(Reading.value_schema)
     def value_schema(self, *, keep_invalid: bool = False, threads: int | None = None) -> pa.Schema:
@@ -1856,7 +1870,9 @@ class ReadingWrappers:
 
         The asyncio client's [`Reading.value_schema`][streamlog.client.Reading.value_schema] has the details.
         """
-        return self._worker.run(self._aio.value_schema(keep_invalid=keep_invalid, threads=threads))
+        return self._loop_calls.run(
+            self._aio.value_schema(keep_invalid=keep_invalid, threads=threads)
+        )
 
     @wrapper_of(Reading.splits)
     def splits(self, max_records: int | None = None) -> list[Split]:
@@ -1864,26 +1880,26 @@ class ReadingWrappers:
 
         The asyncio client's [`Reading.splits`][streamlog.client.Reading.splits] has the details.
         """
-        return self._worker.run(self._aio.splits(max_records))
+        return self._loop_calls.run(self._aio.splits(max_records))
 
 
 class ServerWrappers:
     """The generated methods of `sync.Server`."""
 
     _aio: Server
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Server.wait)
     def wait(self) -> None:
         """Wait until the server ends."""
-        self._worker.run(self._aio.wait())
+        self._loop_calls.run(self._aio.wait())
 
 
 class TableWrappers:
     """The generated methods of `sync.Table`."""
 
     _aio: Table
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Table.copy)
     def copy(self) -> dict[Any, Any]:
@@ -1891,7 +1907,7 @@ class TableWrappers:
 
         The asyncio client's [`Table.copy`][streamlog.client.Table.copy] has the details.
         """
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio.copy()
 
     @wrapper_of(Table.items)
@@ -1900,7 +1916,7 @@ class TableWrappers:
 
         The asyncio client's [`Table.items`][streamlog.client.Table.items] has the details.
         """
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio.items()
 
     @wrapper_of(Table.values)
@@ -1909,7 +1925,7 @@ class TableWrappers:
 
         The asyncio client's [`Table.values`][streamlog.client.Table.values] has the details.
         """
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio.values()
 
     @wrapper_of(Table.catch_up)
@@ -1918,7 +1934,7 @@ class TableWrappers:
 
         The asyncio client's [`Table.catch_up`][streamlog.client.Table.catch_up] has the details.
         """
-        self._worker.run(self._aio.catch_up(timeout_ms=timeout_ms))
+        self._loop_calls.run(self._aio.catch_up(timeout_ms=timeout_ms))
 
     @property
     def staleness_ms(self) -> float:
@@ -1928,24 +1944,24 @@ class TableWrappers:
         stays below about 5,000 ms. It grows while the table cannot reach the cluster or falls behind, and
         is infinite until the table is loaded.
         """
-        return self._worker.call(lambda: self._aio.staleness_ms)
+        return self._loop_calls.call(lambda: self._aio.staleness_ms)
 
     @property
     def last_error(self) -> ClientError | None:
         """The error that keeps the table from catching up, or None if none is known."""
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio.last_error
 
     @property
     def size_bytes(self) -> int:
         """The size that counts towards `max_bytes`."""
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio.size_bytes
 
     @property
     def ignored_records(self) -> int:
         """The number of records that had no key, or a key that the deserializer refused."""
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio.ignored_records
 
 
@@ -1953,7 +1969,7 @@ class TransactionWrappers:
     """The generated methods of `sync.Transaction`."""
 
     _aio: Transaction
-    _worker: LoopCalls
+    _loop_calls: LoopCalls
 
     @wrapper_of(Transaction.resolve)
     def resolve(self) -> bool:
@@ -1961,4 +1977,4 @@ class TransactionWrappers:
 
         The asyncio client's [`Transaction.resolve`][streamlog.client.Transaction.resolve] has the details.
         """
-        return self._worker.run(self._aio.resolve())
+        return self._loop_calls.run(self._aio.resolve())

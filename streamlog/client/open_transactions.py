@@ -1,7 +1,7 @@
-"""Tracks the open transactions of one `Client`, so that its `Admin` objects can make them visible.
+"""Tracks the open transactions of one `Client`, so that its `Admin` objects can find them.
 
 The cluster learns of a transaction with its first record, and `send` only buffers that record. An
-admin therefore has the buffered records sent before it asks the cluster about transactions.
+admin therefore flushes those records before it asks the cluster about transactions.
 """
 
 from __future__ import annotations

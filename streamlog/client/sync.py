@@ -157,7 +157,7 @@ class _Blocking:
     """The client whose connections this object uses. The reference keeps them alive."""
 
     def __init__(self) -> None:
-        self._worker = LoopCalls(self._name_in_errors)
+        self._loop_calls = LoopCalls(self._name_in_errors)
         self._close_lock = threading.RLock()
         """A lock that keeps `close` and the end of the `with` block from closing the object concurrently.
 
@@ -165,7 +165,7 @@ class _Blocking:
         """
 
     def __enter__(self) -> Self:
-        self._worker.check()
+        self._loop_calls.check()
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -186,7 +186,7 @@ class _Blocking:
         """
         if aio_queue.is_called_by_handler(self._queues()):
             for queue in self._queues():
-                self._worker.call_soon_unless_ended(queue.stop)
+                self._loop_calls.call_soon_unless_ended(queue.stop)
             # Closing waits for the handlers, so this handler cannot wait for it.
             threading.Thread(target=Context().run, args=(self.close,), daemon=False).start()
         else:
@@ -198,11 +198,11 @@ class _Blocking:
 
     def _close(self, timeout_ms: float | None) -> None:
         with self._close_lock:
-            if not self._worker.is_closed:
+            if not self._loop_calls.is_closed:
                 try:
-                    self._worker.run(self._aio.close())
+                    self._loop_calls.run(self._aio.close())
                 finally:
-                    self._worker.close()
+                    self._loop_calls.close()
 
     def _create_asyncio_object(self, make: Callable[[], ResultT]) -> ResultT:
         """Create the wrapped asyncio object by calling `make` on the shared event loop.
@@ -210,9 +210,9 @@ class _Blocking:
         If that raises, release the loop, so that its thread does not keep running.
         """
         try:
-            return self._worker.call(make)
+            return self._loop_calls.call(make)
         except BaseException:
-            self._worker.close()
+            self._loop_calls.close()
             raise
 
 
@@ -229,7 +229,7 @@ class Admin(_Blocking, wrappers.AdminWrappers, aio=aio_admin.Admin):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
         self._aio = self._create_asyncio_object(partial(aio_admin.Admin, *args, **kwargs))
-        self._worker.register_finalizer(self, self._aio.close)
+        self._loop_calls.register_finalizer(self, self._aio.close)
 
 
 class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
@@ -260,8 +260,10 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
                 kwargs[name] = self._wrap_in_callback_thread(kwargs[name])
         self._aio = self._create_asyncio_object(partial(aio_consumer.Consumer, *args, **kwargs))
         leave = not kwargs.get("instance_id")  # a static member will be back
-        self._worker.register_finalizer(self, partial(self._aio.end, leave=leave, finished=False))
-        self._worker.run(self._aio.__aenter__())
+        self._loop_calls.register_finalizer(
+            self, partial(self._aio.end, leave=leave, finished=False)
+        )
+        self._loop_calls.run(self._aio.__aenter__())
 
     def _wrap_in_callback_thread(
         self, callback: Callable[[list[TopicPartition]], None]
@@ -271,7 +273,7 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
             try:
                 call_non_async(callback, partitions)
             except (SystemExit, KeyboardInterrupt) as error:
-                self._worker.forward_exit(error)
+                self._loop_calls.forward_exit(error)
             finally:
                 self._callback_thread_id = 0
 
@@ -284,22 +286,22 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
     @property
     def assignment(self) -> list[TopicPartition]:
         """The partitions that are currently assigned to this consumer."""
-        self._worker.check()
+        self._loop_calls.check()
         return self._aio.assignment
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         """Yield records one by one, forever."""
         while True:
-            records = self._worker.run(self._aio.next_records())
+            records = self._loop_calls.run(self._aio.next_records())
             assert records is not None
             lease = self._aio.lease
             if lease is None:
                 yield from records
                 continue
             for record in records:
-                if self._worker.now_s() >= lease.until_s:
+                if self._loop_calls.now_s() >= lease.until_s:
                     # The session has lapsed, so another member may own the partition.
-                    self._worker.call(partial(self._aio.take_back, record))
+                    self._loop_calls.call(partial(self._aio.take_back, record))
                     break
                 yield record
 
@@ -318,11 +320,11 @@ class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
     def _close_consumer(self, *, leave: bool, finished: bool) -> None:
         if self._callback_thread_id == threading.get_ident():
             raise WrongUse("a consumer cannot be closed from one of its own callbacks")
-        if not self._worker.is_closed:
+        if not self._loop_calls.is_closed:
             try:
-                self._worker.run(self._aio.end(leave=leave, finished=finished))
+                self._loop_calls.run(self._aio.end(leave=leave, finished=finished))
             finally:
-                self._worker.close()
+                self._loop_calls.close()
                 self._callback_executor.shutdown(wait=False)
 
 
@@ -345,16 +347,16 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
         super().__init__()
         self._aio = self._create_asyncio_object(partial(aio_producer.Producer, *args, **kwargs))
         self._cross_thread_queue = handover.CrossThreadSendQueue(
-            self._aio, self._worker.call_soon, as_ms(kwargs.get("max_block_ms"))
+            self._aio, self._loop_calls.call_soon, as_ms(kwargs.get("max_block_ms"))
         )
-        self._worker.register_finalizer(
+        self._loop_calls.register_finalizer(
             self, partial(self._cross_thread_queue.close, EXIT_FLUSH_MS)
         )
-        self._worker.run(self._aio.start())
+        self._loop_calls.run(self._aio.start())
 
     @documented_as(aio_producer.Producer.transaction)
     def transaction(self) -> Transaction:
-        return Transaction(self._worker.call(self._aio.transaction), self)
+        return Transaction(self._loop_calls.call(self._aio.transaction), self)
 
     def send_nowait(
         self,
@@ -407,7 +409,7 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
             producer.flush()
             ```
         """
-        self._worker.check()
+        self._loop_calls.check()
         try:
             if (
                 self._aio._has_serializer  # noqa: SLF001
@@ -464,31 +466,31 @@ class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
             ```
         """
         if isinstance(records, str | BYTES_LIKE) or not isinstance(records, Iterable):
-            return self._worker.run(self._aio.send_many(topic, records))
+            return self._loop_calls.run(self._aio.send_many(topic, records))
         if type(records) in (list, tuple) and records:
             # Iterating over these runs none of the caller's code, so the event loop may do it.
-            return self._worker.run(self._aio.send_many(topic, records))
+            return self._loop_calls.run(self._aio.send_many(topic, records))
         buffered_count = 0
         iterator = iter(records)
         while chunk := list(islice(iterator, CHUNK_RECORDS)):
             send_coroutine = self._aio._send_many(topic, chunk, buffered_count)  # noqa: SLF001
-            buffered_count = self._worker.run(send_coroutine)
+            buffered_count = self._loop_calls.run(send_coroutine)
         return buffered_count
 
     @documented_as(aio_producer.Producer.flush)
     def flush(self) -> None:
-        self._worker.run(self._cross_thread_queue.flush())
+        self._loop_calls.run(self._cross_thread_queue.flush())
 
     @documented_as(aio_producer.Producer.close)
     def close(self, timeout_ms: Milliseconds | None = None) -> None:
         self._close(as_ms(timeout_ms))
 
     def _close(self, timeout_ms: float | None) -> None:
-        if not self._worker.is_closed:
+        if not self._loop_calls.is_closed:
             try:
-                self._worker.run(self._cross_thread_queue.close(timeout_ms))
+                self._loop_calls.run(self._cross_thread_queue.close(timeout_ms))
             finally:
-                self._worker.close()
+                self._loop_calls.close()
 
 
 class Transaction(wrappers.TransactionWrappers):
@@ -511,7 +513,7 @@ class Transaction(wrappers.TransactionWrappers):
     def __init__(self, aio: aio_transaction.Transaction, producer: Producer) -> None:
         self._aio = aio
         self._producer = producer
-        self._worker = producer._worker  # noqa: SLF001  # of this module
+        self._loop_calls = producer._loop_calls  # noqa: SLF001  # of this module
 
     @property
     def outcome(self) -> TransactionOutcome:
@@ -519,13 +521,13 @@ class Transaction(wrappers.TransactionWrappers):
 
         It is "unknown" from the request to commit until the coordinator's answer.
         """
-        if self._worker.is_closed:
+        if self._loop_calls.is_closed:
             return self._aio.outcome
-        return self._worker.call(lambda: self._aio.outcome)  # This follows an interrupted call.
+        return self._loop_calls.call(lambda: self._aio.outcome)  # This follows an interrupted call.
 
     def __enter__(self) -> Self:
         try:
-            self._worker.run(self._aio._enter(threading.get_ident()))  # noqa: SLF001
+            self._loop_calls.run(self._aio._enter(threading.get_ident()))  # noqa: SLF001
         except WrongUse:
             raise  # It may be entered twice, and then its first block goes on.
         except BaseException:
@@ -535,8 +537,8 @@ class Transaction(wrappers.TransactionWrappers):
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         try:
-            if error is None or not self._worker.is_closed:
-                self._worker.run(self._aio.__aexit__(kind, error, None))
+            if error is None or not self._loop_calls.is_closed:
+                self._loop_calls.run(self._aio.__aexit__(kind, error, None))
         finally:
             self._end_and_allow_next()
 
@@ -545,7 +547,7 @@ class Transaction(wrappers.TransactionWrappers):
 
         This is needed even if Ctrl-C stopped `__enter__` or `__exit__` before it reached the event loop.
         """
-        self._worker.call_soon_unless_ended(self._aio._end_and_allow_next)  # noqa: SLF001
+        self._loop_calls.call_soon_unless_ended(self._aio._end_and_allow_next)  # noqa: SLF001
 
     @contextmanager
     def _fail_transaction_on_error(self) -> Iterator[None]:
@@ -556,30 +558,30 @@ class Transaction(wrappers.TransactionWrappers):
         try:
             yield
         except BaseException as error:
-            self._worker.call_soon_unless_ended(partial(self._aio._fail, error))  # noqa: SLF001
+            self._loop_calls.call_soon_unless_ended(partial(self._aio._fail, error))  # noqa: SLF001
             raise
 
     @_with_parameters_of(aio_transaction.Transaction.send)
     def send(self, *args: Any, **kwargs: Any) -> None:
         with self._fail_transaction_on_error():
-            self._worker.run(self._aio.send(*args, **kwargs))
+            self._loop_calls.run(self._aio.send(*args, **kwargs))
 
     @documented_as(aio_transaction.Transaction.send_many)
     def send_many(self, topic: str, records: Iterable[Any]) -> int:
         with self._fail_transaction_on_error():
             if not isinstance(records, Iterable) or isinstance(records, str | BYTES_LIKE):
-                return self._worker.run(self._aio.send_many(topic, records))
+                return self._loop_calls.run(self._aio.send_many(topic, records))
             buffered_count = 0
             iterator = iter(records)
             while chunk := list(islice(iterator, CHUNK_RECORDS)):
                 send_coroutine = self._aio._send_many(topic, chunk, buffered_count)  # noqa: SLF001
-                buffered_count = self._worker.run(send_coroutine)
+                buffered_count = self._loop_calls.run(send_coroutine)
             return buffered_count
 
     @documented_as(aio_transaction.Transaction.commit_offsets)
     def commit_offsets(self, consumer: Consumer, offsets: OffsetsToCommit | None = None) -> None:
         with self._fail_transaction_on_error():
-            self._worker.run(
+            self._loop_calls.run(
                 self._aio.commit_offsets(_unwrap_blocking_object("consumer", consumer)[1], offsets)
             )
 
@@ -600,7 +602,7 @@ class Pipeline:
     def __init__(self, aio: aio_pipeline.Pipeline, client: Client) -> None:
         self._aio = aio
         self._client = client
-        self._worker = client._worker  # noqa: SLF001  # of this module
+        self._loop_calls = client._loop_calls  # noqa: SLF001  # of this module
         self._function = aio._function  # noqa: SLF001
         check_functions(coroutines=False, function=self._function)
 
@@ -608,11 +610,11 @@ class Pipeline:
     def run(self) -> None:
         with HandlerThreads("streamlog pipeline") as threads:
             transform = partial(threads.call, self._apply_function)
-            self._worker.run_worker(self._aio._run(transform), self._aio.stop)  # noqa: SLF001
+            self._loop_calls.run_worker(self._aio._run(transform), self._aio.stop)  # noqa: SLF001
 
     def stop(self) -> None:
         """End `run` when the current batch is finished. Any thread may call this."""
-        self._worker.call_soon_unless_ended(self._aio.stop)
+        self._loop_calls.call_soon_unless_ended(self._aio.stop)
 
     def _apply_function(self, results: PipelineResults) -> Exception | None:
         try:
@@ -642,12 +644,12 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
         self._aio = self._create_asyncio_object(partial(aio_queue.Queue, *args, **kwargs))
-        self._worker.register_finalizer(self, self._aio.close)
+        self._loop_calls.register_finalizer(self, self._aio.close)
         self.name = self._aio.name
 
     @_with_parameters_of(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
-        messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))
+        messages: list[Message[Any]] = self._loop_calls.run(self._aio.receive(*args, **kwargs))
         for message in messages:
             message.queue = self
         return messages
@@ -716,14 +718,14 @@ class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
                 threads, handler, queue=self, time_limit_s=options.time_limit_s, on_stuck=on_stuck
             )
             run_coroutine = self._aio._run_with_options(async_handler, options, times_itself=True)  # noqa: SLF001
-            self._worker.run_worker(run_coroutine, self._aio.stop)
+            self._loop_calls.run_worker(run_coroutine, self._aio.stop)
 
     def stop(self) -> None:
         """Take no more messages, and end `run` when the running handlers have finished.
 
         Any thread may call this, and so may a signal handler.
         """
-        self._worker.call_soon_unless_ended(self._aio.stop)
+        self._loop_calls.call_soon_unless_ended(self._aio.stop)
 
     def _queues(self) -> list[aio_queue.Queue]:
         return [self._aio]
@@ -747,7 +749,7 @@ class Reading(wrappers.ReadingWrappers):
     def __init__(self, aio: aio_reading.Reading, client: Client) -> None:
         self._aio = aio
         self._client = client
-        self._worker = client._worker  # noqa: SLF001  # of this module
+        self._loop_calls = client._loop_calls  # noqa: SLF001  # of this module
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         """Yield the records one by one. This raises the same errors as `batches`."""
@@ -774,11 +776,11 @@ class Reading(wrappers.ReadingWrappers):
                 await batches.aclose()
 
         try:
-            while (batch := self._worker.run(following())) is not None:
+            while (batch := self._loop_calls.run(following())) is not None:
                 yield batch
         finally:
-            if not self._worker.is_closed:
-                self._worker.run(end())
+            if not self._loop_calls.is_closed:
+                self._loop_calls.run(end())
 
 
 class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.Table):
@@ -801,7 +803,7 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
     def __init__(self, *args: Any, **kwargs: Any) -> None:
         super().__init__()
         self._aio = self._create_asyncio_object(partial(aio_table.Table, *args, **kwargs))
-        self._worker.register_finalizer(self, self._aio.close)
+        self._loop_calls.register_finalizer(self, self._aio.close)
         try:
             self.catch_up()
         except BaseException:
@@ -814,7 +816,7 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
 
         Raises WrongUse in a forked process, where the copy of the table would never change.
         """
-        self._worker.check_process()
+        self._loop_calls.check_process()
         return self._aio
 
     def __getitem__(self, key: Any) -> Any:
@@ -835,7 +837,7 @@ class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.
 
     @documented_as(aio_table.Table.watch)
     def watch(self, key: Hashable = EVERY_KEY) -> TableWatch:
-        return TableWatch(self._worker.call(partial(self._aio.watch, key)), self)
+        return TableWatch(self._loop_calls.call(partial(self._aio.watch, key)), self)
 
 
 class TableWatch:
@@ -855,19 +857,19 @@ class TableWatch:
     def __init__(self, aio: aio_watch.TableWatch, table: Table) -> None:
         self._aio = aio
         self._table = table
-        self._worker = table._worker  # noqa: SLF001  # of this module
+        self._loop_calls = table._loop_calls  # noqa: SLF001  # of this module
 
     @documented_as(aio_watch.TableWatch.get)
     def get(self, *, timeout_ms: Milliseconds | None = None) -> TableChange | None:
         try:
-            return self._worker.run(self._aio.get(timeout_ms=timeout_ms))
+            return self._loop_calls.run(self._aio.get(timeout_ms=timeout_ms))
         except ClientClosed:
             return None
 
     @documented_as(aio_watch.TableWatch.close)
     def close(self) -> None:
         with suppress(ClientClosed):
-            self._worker.call(self._aio.close)
+            self._loop_calls.call(self._aio.close)
 
     def __iter__(self) -> Self:
         return self
@@ -897,7 +899,7 @@ class SchemaDeserializer:
     def __init__(self, aio: aio_deserializer.SchemaDeserializer, client: Client) -> None:
         self._schema_deserializer = aio
         self._client = client
-        self._worker = client._worker  # noqa: SLF001 - of this module
+        self._loop_calls = client._loop_calls  # noqa: SLF001 - of this module
 
     def decode(self, data: bytes | None) -> Any:
         """Convert one key or value, after fetching its schema if necessary.
@@ -913,7 +915,7 @@ class SchemaDeserializer:
             SchemaUnknown: The registry has no schema with the id that the bytes name.
             ClientError: The schema could not be fetched.
         """
-        return self._worker.run(self._schema_deserializer.decode(data))
+        return self._loop_calls.run(self._schema_deserializer.decode(data))
 
     def __call__(self, data: bytes) -> Any:
         """Convert bytes whose schema has been fetched. Consumers and tables call this."""
@@ -923,9 +925,9 @@ class SchemaDeserializer:
 class Server(wrappers.ServerWrappers):
     """A running server, which the context manager of `Client.serve` returns."""
 
-    def __init__(self, aio: request_reply.Server, worker: LoopCalls) -> None:
+    def __init__(self, aio: request_reply.Server, loop_calls: LoopCalls) -> None:
         self._aio = aio
-        self._worker = worker
+        self._loop_calls = loop_calls
 
 
 class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
@@ -950,7 +952,7 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
         With them, the client can wait for a garbage-collected object to finish closing in the background.
         """
         self._close_asyncio_client = partial(_close_client, self._aio, self._child_loop_handles)
-        self._worker.register_finalizer(self, self._close_asyncio_client)
+        self._loop_calls.register_finalizer(self, self._close_asyncio_client)
 
     @documented_as(aio_client.Client.producer)
     def producer(self, **options: Any) -> Producer:
@@ -962,7 +964,7 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
 
     @_with_parameters_of(aio_client.Client.pipeline)
     def pipeline(self, *args: Any, **kwargs: Any) -> Pipeline:
-        self._worker.check()
+        self._loop_calls.check()
         return Pipeline(self._aio.pipeline(*args, **kwargs), self)
 
     @documented_as(aio_client.Client.table)
@@ -1006,15 +1008,15 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
             asyncio_server = self._aio.serve(
                 topic, async_handler, queue=queue, concurrency=concurrency
             )
-            self._worker.run(asyncio_server.__aenter__())
+            self._loop_calls.run(asyncio_server.__aenter__())
             try:
-                yield Server(asyncio_server, self._worker)
+                yield Server(asyncio_server, self._loop_calls)
             except BaseException as error:
-                if not self._worker.is_closed:
-                    self._worker.run(asyncio_server.__aexit__(type(error), error, None))
+                if not self._loop_calls.is_closed:
+                    self._loop_calls.run(asyncio_server.__aexit__(type(error), error, None))
                 raise
-            if not self._worker.is_closed:
-                self._worker.run(asyncio_server.__aexit__(None, None, None))
+            if not self._loop_calls.is_closed:
+                self._loop_calls.run(asyncio_server.__aexit__(None, None, None))
 
     @documented_as(aio_client.Client.admin)
     def admin(self) -> Admin:
@@ -1022,24 +1024,26 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
 
     @documented_as(aio_client.Client.deserializer)
     def deserializer(self, into: Any = None) -> SchemaDeserializer:
-        return SchemaDeserializer(self._worker.call(partial(self._aio.deserializer, into)), self)
+        return SchemaDeserializer(
+            self._loop_calls.call(partial(self._aio.deserializer, into)), self
+        )
 
     @_with_parameters_of(aio_client.Client.read)  # type: ignore[arg-type]  # `self` may be in **options
     def read(self, *args: Any, **kwargs: Any) -> Reading:
-        self._worker.check()
+        self._loop_calls.check()
         return Reading(self._aio.read(*args, **kwargs), self)
 
     @_with_parameters_of(aio_client.Client.read_splits)  # type: ignore[arg-type]  # as above
     def read_splits(self, *args: Any, **kwargs: Any) -> Reading:
-        self._worker.check()
+        self._loop_calls.check()
         return Reading(self._aio.read_splits(*args, **kwargs), self)
 
     def _create_child(self, child_class: type[MadeT], options: dict[str, Any]) -> MadeT:
-        self._worker.check()
+        self._loop_calls.check()
         child = child_class(**{**self._aio.settings, **options})
         child._client = self  # noqa: SLF001  # its own base class
         self._children.add(child)
-        self._child_loop_handles.add(child._worker)  # noqa: SLF001
+        self._child_loop_handles.add(child._loop_calls)  # noqa: SLF001
         return child
 
     def _queues(self) -> list[aio_queue.Queue]:
@@ -1048,12 +1052,12 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
 
     def _close(self, timeout_ms: float | None) -> None:
         with self._close_lock:
-            if self._worker.is_closed:
+            if self._loop_calls.is_closed:
                 return
             try:
                 # Running handlers may still need whatever else the client has made.
                 if queues := self._queues():
-                    self._worker.run(aio_queue.stop_queue_workers(queues))
+                    self._loop_calls.run(aio_queue.stop_queue_workers(queues))
             finally:
                 self._close_children(timeout_ms)
 
@@ -1065,9 +1069,9 @@ class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
             except ClientError as error:
                 errors.append(error)
         try:
-            self._worker.run(self._close_asyncio_client())
+            self._loop_calls.run(self._close_asyncio_client())
         finally:
-            self._worker.close()
+            self._loop_calls.close()
         if errors:
             raise errors[0]
 
@@ -1090,7 +1094,7 @@ def _unwrap_blocking_object(argument_name: str, blocking_object: object) -> tupl
 
     Raises TypeError if the argument called `argument_name` is not from `streamlog.client.sync`.
     """
-    loop_calls = getattr(blocking_object, "_worker", None)
+    loop_calls = getattr(blocking_object, "_loop_calls", None)
     if not isinstance(loop_calls, LoopCalls):
         raise TypeError(
             f"{argument_name} is {blocking_object!r}; give a {argument_name.title()} from streamlog.client.sync"
@@ -1165,7 +1169,7 @@ class Worker:
     ) -> None:
         concurrency = checked_thread_count(handler, concurrency)
         check_functions(on_error=on_error if callable(on_error) else None)
-        self._calls, asyncio_consumer = _unwrap_blocking_object("consumer", consumer)
+        self._loop_calls, asyncio_consumer = _unwrap_blocking_object("consumer", consumer)
         self._threads: HandlerThreads | None = None
         self._handler = handler
         self._on_error = on_error
@@ -1197,11 +1201,11 @@ class Worker:
         if self._threads is not None:
             raise WrongUse("a worker runs once; make another one")
         with HandlerThreads("streamlog worker") as self._threads:
-            self._calls.run_worker(self._aio.run(), self._aio.stop)
+            self._loop_calls.run_worker(self._aio.run(), self._aio.stop)
 
     def stop(self) -> None:
         """End `run` when the running handlers have finished. Any thread may call this."""
-        self._calls.call_soon_unless_ended(self._aio.stop)
+        self._loop_calls.call_soon_unless_ended(self._aio.stop)
 
     async def _handle(self, record: ConsumerRecord) -> None:
         assert self._threads is not None

@@ -71,7 +71,7 @@ def redact_urls(text: str) -> str:
     linear time, and applying it twice gives the same result as applying it once.
     """
     if "@" in text:
-        text = _LOGIN_WITH_SPACES.sub(_redact_url_password_with_spaces, text)
+        text = _LOGIN_WITH_SPACES.sub(_redact_url_password_containing_spaces, text)
         text = _URL_AFTER_SCHEME.sub(_redact_url_login, text)
         text = _ORACLE_LOGIN.sub(rf"\1{REDACTED}", text)
         if _GO_DSN_ADDRESS.search(text):
@@ -103,7 +103,7 @@ def is_secret_name(name: str) -> bool:
     return _SECRET_NAME.search(name) is not None
 
 
-def _redact_url_password_with_spaces(login_match: re.Match[str]) -> str:
+def _redact_url_password_containing_spaces(login_match: re.Match[str]) -> str:
     """Return the replacement for a matched `://user:password@host` whose password contains spaces.
 
     The match is returned unchanged if it looks like a URL followed by an e-mail address instead.

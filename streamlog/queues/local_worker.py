@@ -36,9 +36,10 @@ _LEASE_OPTIONS: Final = LeaseOptions(
 
 
 class LocalWorker(QueueReceiver):
-    """Lets the messaging core lease and settle a queue's messages directly, at the coordinator.
+    """Lets the messaging core lease and settle a queue's messages at the coordinator, without an RPC.
 
-    It takes messages on request, and never joins the Receive calls and Consume streams that wait.
+    It takes messages only when asked. Unlike a Receive call or a Consume stream, it never waits for
+    them.
     """
 
     consumer_id = LOCAL_WORKER_ID

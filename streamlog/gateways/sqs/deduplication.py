@@ -22,6 +22,7 @@ from streamlog.gateways.sqs.resources import AwsResource, LabelChanges
 WINDOW_MS: Final = 300_000
 """How long a FIFO queue or topic remembers a message's deduplication id, and so drops duplicates."""
 CLOCK_MARGIN_MS: Final = 60_000
+"""How much longer than WINDOW_MS an ended epoch is kept, because clocks may differ."""
 EARLIER_EPOCHS_MAX: Final = 5
 SCOPE_ATTRIBUTES: Final = ("DeduplicationScope", "FifoThroughputScope")
 """The attributes that set the deduplication scope of a queue and of a topic."""

@@ -92,15 +92,15 @@ def verify(signature: AwsSignature, request: SignedRequest, secret: str, now_s: 
         )
 
 
-def _check_request_time(request_time: str, date: str, now_s: float) -> None:
+def _check_request_time(request_time: str, credential_date: str, now_s: float) -> None:
     try:
         signed_s = datetime.strptime(request_time, "%Y%m%dT%H%M%SZ").replace(tzinfo=UTC).timestamp()
     except ValueError:
         raise AwsError("IncompleteSignature", "X-Amz-Date must be YYYYMMDDTHHMMSSZ.") from None
-    if abs(now_s - signed_s) > CLOCK_SKEW_S_MAX or not request_time.startswith(date):
+    if abs(now_s - signed_s) > CLOCK_SKEW_S_MAX or not request_time.startswith(credential_date):
         now_text = datetime.fromtimestamp(now_s, UTC).strftime("%Y%m%dT%H%M%SZ")
         error_message = (
-            f"The request was signed at {request_time} for {date}, but it is now {now_text}."
+            f"The request was signed at {request_time} for {credential_date}, but it is now {now_text}."
             " The times may differ by at most 15 minutes."
         )
         raise AwsError("RequestExpired", error_message)

@@ -336,7 +336,7 @@ class QueueHost:
         return is_added
 
     async def _attach_link(self, attachment: LinkAttachment, request: pb.CarryRequest) -> None:
-        """Register a link with the consumers and unsettled messages that it had at the former host."""
+        """Attach a node's link to this queue, and restore its consumers and unsettled messages."""
         attach_request = request.attach
         store = self._backlog.store
         attachment.unsettled_receipts = dict.fromkeys(attach_request.held)

@@ -399,7 +399,7 @@ class Segment:
     # Removal.
 
     def mark_files_for_removal(self) -> None:
-        """Mark the files for removal once the truncation that dropped this segment is durable."""
+        """Mark the files as obsolete. They are removed only after the segment's truncation is durable."""
         self._mark_index_for_removal()
         if self.file_bytes:
             self.directory.obsolete_files[file_name(self.base, SEGMENT_SUFFIX)] = None

@@ -160,7 +160,7 @@ def _name_with_stamp(name_prefix: str, stamp: TierStamp) -> str:
 
 
 class ParsedObjectName(NamedTuple):
-    """The parts of an object's name in the object store: the attempt that wrote it, and its end offset."""
+    """The parts of a tiered object's name: the stamp of the upload, and its records' end offset."""
 
     stamp: TierStamp
     end: int | None

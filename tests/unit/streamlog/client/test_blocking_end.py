@@ -25,8 +25,8 @@ def test_clients_share_a_loop_that_ends_with_the_last() -> None:
     before = threads()
     first = Producer("one:1", environment=cluster.environment())
     second = Producer("one:1", environment=cluster.environment())
-    loop = first._worker._loop
-    assert second._worker._loop is loop
+    loop = first._loop_calls._loop
+    assert second._loop_calls._loop is loop
     assert len(threads() - before) == 1
     first.send(TOPIC, b"x")
     first.close()
@@ -37,7 +37,7 @@ def test_clients_share_a_loop_that_ends_with_the_last() -> None:
     assert not threads() - before
     assert len(cluster.stored) == 2
     with Producer("one:1", environment=cluster.environment()) as third:
-        assert third._worker._loop is not loop
+        assert third._loop_calls._loop is not loop
         third.send(TOPIC, b"x")
 
 
@@ -45,7 +45,7 @@ def test_what_still_runs_is_waited_for() -> None:
     """A task of the transport outlives its call by a moment; its end comes to this loop, not to the
     next."""
     producer = Producer("one:1", environment=FakeCluster("one:1").environment())
-    loop = producer._worker._loop
+    loop = producer._loop_calls._loop
     kept: list[asyncio.Task[None]] = []
     begun = threading.Event()
 
@@ -74,7 +74,7 @@ def test_only_what_concerns_other_loops_is_ignored(
     """A script that mixes blocking clients with asyncio sees nothing of gRPC's wrong addressees;
     every other error of a callback is told."""
     producer = Producer("one:1", environment=FakeCluster("one:1").environment())
-    loop = producer._worker._loop
+    loop = producer._loop_calls._loop
     done = threading.Event()
 
     def fail() -> None:

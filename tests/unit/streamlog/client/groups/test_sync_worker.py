@@ -22,8 +22,8 @@ class BlockingConsumer:
     """What a blocking worker uses of its consumer."""
 
     def __init__(self) -> None:
-        self._worker = LoopCalls("consumer")
-        self._aio = self._worker.run(self._make())
+        self._loop_calls = LoopCalls("consumer")
+        self._aio = self._loop_calls.run(self._make())
 
     async def _make(self) -> FakeGroupSource:
         return FakeGroupSource()
@@ -33,7 +33,7 @@ class BlockingConsumer:
 def consumer() -> Iterator[Any]:
     made = BlockingConsumer()
     yield made
-    made._worker.close()
+    made._loop_calls.close()
 
 
 def test_handlers_run_in_threads_side_by_side(consumer: Any) -> None:

@@ -104,7 +104,7 @@ class CatalogLeader:
         self._leadership_confirmed_s = -LEADERSHIP_CONFIRMATION_VALID_S
         self._followers: dict[int, _Follower] = {}
         self._full_disk_nodes: set[int] = set()
-        """The nodes that have last reported a full disk."""
+        """The nodes whose last poll reported a full disk. A node that has left is dropped."""
         self._commands: deque[_PendingCommand] = deque()
         self._recent_changes: dict[int, bytes] = {}
         """The latest serialized changes, each by the catalog version that precedes it."""
@@ -177,6 +177,7 @@ class CatalogLeader:
         """Return a response that lists the nodes with full disks and with free space, if any is full."""
         if not (full_disk_nodes := self._full_disk_nodes):
             return pb.FollowResponse()
+        full_disk_nodes.intersection_update(follower.node for follower in self._followers.values())
         contact_cutoff_s = self._monotonic_s() - LEASE_LAPSED_S
         responsive_nodes = {
             follower.node

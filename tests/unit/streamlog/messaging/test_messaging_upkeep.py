@@ -8,6 +8,7 @@ from jepsen_like.sim.clients.client_adapter import client_environment
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import Admin, Security
+from streamlog.messaging.catalog.leader import MEMBER_TIMEOUT_S
 from streamlog.model.cluster_version import VERSION_WITH_MESSAGING
 from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
@@ -68,6 +69,22 @@ def test_the_hub_accepts_messages_as_soon_as_its_own_disk_has_room(world):
     device.subscribe()
     world.parts(1).messaging.core.mirror.full_nodes.add(1)  # The next report corrects it.
     assert device.publish(b"m") == ["OK"]
+
+
+@pytest.mark.long
+def test_a_node_that_has_left_is_no_longer_reported_as_full(three):
+    device = Device(three)
+    device.subscribe()
+    full, other = sorted({1, 2, 3} - {hub_node(three)})  # Hub 0 runs at the catalog's leader.
+    disk = three.node(full).disk
+    disk.faults.capacity_bytes = disk.volume.used_bytes()
+    device.publish(random.Random(1).randbytes(50_000))
+    three.run(3)
+    mirror = three.parts(other).messaging.core.mirror
+    assert mirror.full_nodes == {full}
+    three.kill(full)
+    three.run(MEMBER_TIMEOUT_S + 3)
+    assert mirror.full_nodes == set()
 
 
 @pytest.mark.long

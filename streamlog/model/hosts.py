@@ -3,6 +3,7 @@
 import ipaddress
 import re
 from collections.abc import Container
+from urllib.parse import unquote
 
 PORT_MAX = 65_535
 HOST_NAME_PATTERN = re.compile(r"(?![0-9]+$)[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
@@ -20,6 +21,14 @@ def split_address(address: str) -> tuple[str, int] | None:
     if not (port.isascii() and port.isdigit()) or len(port) > 5 or int(port) > PORT_MAX:
         return None
     return host.strip("[]"), int(port)
+
+
+def ip_address_of_peer(peer: str) -> str:
+    """Return the IP address in gRPC's name for a caller, such as "ipv4:127.0.0.1:80".
+
+    The result is empty if the name has another form.
+    """
+    return unquote(peer).partition(":")[2].rpartition(":")[0].strip("[]")
 
 
 def is_loopback(host: str) -> bool:

@@ -140,6 +140,7 @@ def test_administration(kafka_node, name, member, tmp_path):
     assert (listed.type.name, listed.state.name) == ("CLASSIC", "STABLE")
     (told,) = admin.describe_consumer_groups([name])[name].result().members
     assert (told.client_id, len(told.assignment.topic_partitions)) == ("mine", 4)
+    assert told.host == "127.0.0.1"
     shown = json.loads(shell.ok("group", "describe", name, "-o", "json"))
     assert [each["member"] for each in shown["partitions"]] == [told.member_id] * 4
     assert shown["protocol_type"] == "consumer"

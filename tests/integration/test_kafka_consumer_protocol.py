@@ -89,6 +89,9 @@ async def test_both_kinds_share_a_group_and_read_each_record_once(group, admin):
         found = tool.describe_consumer_groups([group.name])[group.name].result()
         assert (found.type.name, found.partition_assignor) == ("CONSUMER", "uniform")
         assert [len(each.assignment.topic_partitions) for each in found.members] == [1, 1, 1]
+        assert [each.host for each in found.members if each.client_id == "rdkafka"] == [
+            "127.0.0.1"
+        ] * 2
     group.members.pop(0).close()
     await group.write(7, 8, 9)
     await group.reads(7, 8, 9)

@@ -20,9 +20,8 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Final, TypeVar
-from urllib.parse import unquote
 
-from streamlog.model.hosts import is_wildcard_address
+from streamlog.model.hosts import ip_address_of_peer, is_wildcard_address
 
 DESCRIPTORS_DIRECTORY: Final = "/proc/self/fd"
 TIME_SLICE_S: Final = 0.002
@@ -54,8 +53,8 @@ def parse_grpc_peer(uri: str) -> PeerAddress:
 
     The string "unknown" gives ("", 0).
     """
-    host, _, port = unquote(uri).partition(":")[2].rpartition(":")
-    return _normalize_ip_address(host.strip("[]")), int(port or 0)
+    port = uri.partition(":")[2].rpartition(":")[2]
+    return _normalize_ip_address(ip_address_of_peer(uri)), int(port or 0)
 
 
 def _normalize_ip_address(host: str) -> str:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final, NoReturn
-from urllib.parse import unquote
 
 from grpc import StatusCode
 from grpc.aio import ServicerContext
@@ -18,6 +17,7 @@ from streamlog.client import Client, ClientError
 from streamlog.client.errors import message_without_grpc_prefix
 from streamlog.gateways.log import GatewayLog
 from streamlog.gateways.logins import GatewayLogin, LoginCache, TooManyLogins, is_refused_login
+from streamlog.model.hosts import ip_address_of_peer
 from streamlog.model.shares import ANONYMOUS
 
 _Context = ServicerContext[Any, Any]
@@ -63,7 +63,7 @@ class PubSubClients:
             await self._refuse_login(context, "the call has no token")
         try:
             login = await exit_stack.enter_async_context(
-                self._login_cache.use_login(token, _caller_ip_address(context))
+                self._login_cache.use_login(token, ip_address_of_peer(context.peer()))
             )
         except ValueError as error:
             await self._refuse_login(context, str(error))
@@ -80,7 +80,7 @@ class PubSubClients:
 
     async def _refuse_login(self, context: _Context, reason: str) -> NoReturn:
         # The cluster's audit log has only the gateway's address.
-        address = _caller_ip_address(context)
+        address = ip_address_of_peer(context.peer())
         self.log.warn("login_refused", source=address, address=address)  # noqa: G010 - not logging
         await context.abort(
             StatusCode.UNAUTHENTICATED, f"The login failed: {reason}. {_LOGIN_HINT}"
@@ -91,8 +91,3 @@ def _token_of(context: _Context) -> str:
     metadata = {key: str(value) for key, value in context.invocation_metadata() or ()}
     scheme, _, token = metadata.get("authorization", "").partition(" ")
     return (token if scheme.lower() == "bearer" else metadata.get("x-goog-api-key", "")).strip()
-
-
-def _caller_ip_address(context: _Context) -> str:
-    """Return the caller's IP address, from gRPC's name for the peer, such as "ipv4:127.0.0.1:80"."""
-    return unquote(context.peer()).partition(":")[2].rpartition(":")[0].strip("[]")

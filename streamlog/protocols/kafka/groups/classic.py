@@ -29,11 +29,13 @@ from consumer_groups.types import (
     MemberId,
     MemberInfo,
 )
+from replication.ports import IncomingCall
 from streamlog.access.audit import caller_host
 from streamlog.groups import classic
 from streamlog.groups.coordinator import GroupCoordinator
 from streamlog.model.cluster_version import VERSION_WITH_KAFKA, version_needed_message
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.hosts import ip_address_of_peer
 from streamlog.model.log_limit import LogRateLimiter
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
@@ -152,7 +154,7 @@ class ClassicGroupHandler:
             decode_subscription(body, call.permit),
             InstanceId(instance_id),
             client_id,
-            caller_host(call),
+            member_host(call),
             session_timeout_ms=body.session_timeout_ms,
             rebalance_timeout_ms=max(rebalance_timeout_ms, REBALANCE_TIMEOUT_MS_MIN),
         )
@@ -282,6 +284,11 @@ def _join_response(
             for member in group.members_in_join_order()
         ]
     return response
+
+
+def member_host(call: IncomingCall) -> str:
+    """Return the host that a group's description shows for the member that makes this call."""
+    return to_printable(ip_address_of_peer(call.peer) or call.peer)
 
 
 def to_printable(text: str) -> str:

@@ -47,7 +47,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogRateLimiter
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import ErrorCode, kafka_error_code
-from streamlog.protocols.kafka.groups.classic import to_printable
+from streamlog.protocols.kafka.groups.classic import member_host, to_printable
 from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
     Assignment,
     ConsumerGroupHeartbeatRequest,
@@ -346,7 +346,7 @@ def _new_member_info(request: HeartbeatRequest) -> MemberInfo:
     body = request.body
     call = request.call
     client_id = to_printable(call.client_id)
-    host = to_printable(call.peer)
+    host = member_host(call)
     instance_id = InstanceId(body.instance_id or "")
     return MemberInfo(MemberId(body.member_id), Subscription(), instance_id, client_id, host)
 

@@ -18,7 +18,7 @@ from streamlog.model.log_limit import LogRateLimiter
 from streamlog.protocols.kafka.admin.entries import invalid_request_error
 from streamlog.protocols.kafka.api import KafkaNodeServices, KafkaRequest
 from streamlog.protocols.kafka.errors import kafka_error_code
-from streamlog.protocols.kafka.groups.classic import to_printable
+from streamlog.protocols.kafka.groups.classic import member_host, to_printable
 from streamlog.protocols.kafka.messages.share_group_describe import Member
 from streamlog.protocols.kafka.messages.share_group_heartbeat import (
     Assignment,
@@ -107,7 +107,7 @@ class ShareHeartbeatHandler:
                 ]
             )
         response.heartbeat_interval_ms = HEARTBEAT_INTERVAL_MS
-        client_id_and_host = to_printable(request.call.client_id), to_printable(request.call.peer)
+        client_id_and_host = to_printable(request.call.client_id), member_host(request.call)
         reported_member = Member(
             body.member_id,
             membership.rack,

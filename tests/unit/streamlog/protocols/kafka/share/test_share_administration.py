@@ -65,6 +65,7 @@ def world(request):
 @pytest.mark.parametrize("world", [{"nodes": 3}], indirect=True)
 def test_every_node_knows_the_members_of_all_nodes(world, monkeypatch):
     monkeypatch.setattr(directory, "MEMBER_TIMEOUT_MS", 5_000)
+    monkeypatch.setattr(world.network, "host", "%5B::1%5D:4321")
     for node, member in enumerate("abc", start=1):
         world.beat(member, "t", node=node)
     assert [world.members(node) for node in (1, 2, 3)] == [("Stable", ["a", "b", "c"])] * 3
@@ -72,6 +73,7 @@ def test_every_node_knows_the_members_of_all_nodes(world, monkeypatch):
     member = world.asked(DESCRIBE).groups[0].members[0]
     (assigned,) = member.assignment.topic_partitions
     assert (member.rack_id, member.client_id, assigned.topic_name) == ("rack", "test", "t")
+    assert member.client_host == "::1"
     world.beat("b", epoch=-1)
     assert world.members() == ("Stable", ["a", "c"])
     world.run(6)

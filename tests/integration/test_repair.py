@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import urllib.error
 import urllib.request
 from pathlib import Path
 from typing import Any
@@ -112,6 +113,15 @@ async def status(cluster: LocalCluster) -> tuple[int, dict[str, Any]]:
     return done.returncode, json.loads(done.stdout or "{}")
 
 
+def is_ready(cluster: LocalCluster, node: int) -> bool:
+    try:
+        urllib.request.urlopen(f"http://{cluster.operations[node]}/readyz").close()
+    except urllib.error.HTTPError as error:
+        error.close()
+        return False
+    return True
+
+
 @pytest.mark.exhaustive
 async def test_damage_that_no_replica_can_mend_is_told_until_one_can(
     cluster: LocalCluster,
@@ -143,8 +153,9 @@ async def test_damage_that_no_replica_can_mend_is_told_until_one_can(
         assert metrics["streamlog_storage_damaged_ranges_found_total"] == 1
         assert metrics["streamlog_storage_damaged_ranges_mended_total"] == 0
         assert metrics["streamlog_scrub_bytes_total"] > 0
-        ready = f"http://{cluster.operations[node]}/readyz"
-        assert (await asyncio.to_thread(urllib.request.urlopen, ready)).status == 200
+        async with asyncio.timeout(WAIT_S):  # The damage may be found before a leader is elected.
+            while not await asyncio.to_thread(is_ready, cluster, node):
+                await asyncio.sleep(0.1)
     middle = len(sound[0]) // 2
     with paths[0].open("r+b") as file:
         file.seek(middle)

@@ -38,6 +38,7 @@ SOURCES = (
     "streamlog/client/_codec.c",
     "streamlog/extensions/_frames.c",
     "streamlog/extensions/_sieve.c",
+    "streamlog/extensions/_wire.c",
 )
 
 

@@ -11,6 +11,7 @@ from random import Random
 
 from jepsen_like.fuzz.mutations import mutate_bytes
 from jepsen_like.fuzz.runner import Check
+from streamlog.extensions import compiled_wire
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import Envelope, decode_message
 from streamlog.model.messaging.values import to_text
@@ -54,17 +55,32 @@ def _check(rng: Random) -> str:
     return "refused" if refusal else "accepted"
 
 
+def _check_compiled_code(buffer: bytearray) -> None:
+    """Whatever the compiled code accepts must be a complete PUB or HPUB for the Python code too."""
+    if compiled_wire.codec and (publish := compiled_wire.codec.nats_publish(buffer)):
+        try:
+            operation = wire.peek_operation(buffer)
+            assert operation
+            assert operation.to_publish(buffer) == publish
+        except wire.NatsError as error:
+            raise AssertionError(publish) from error
+
+
 def _decode(data: bytes, step: int) -> tuple[list[tuple[bytes, ...]], bytes]:
-    buffer, published = bytearray(), []
+    buffer, published = bytearray(), list[tuple[bytes, ...]]()
     try:
         for at in range(0, len(data), step):
             buffer += data[at : at + step]
+            _check_compiled_code(buffer)
             while (operation := wire.peek_operation(buffer)) and len(buffer) >= operation.end:
                 if operation.name == b"CONNECT":
                     wire.NatsConnectOptions.from_json(*operation.arguments)
                 elif operation.name.endswith(b"PUB"):
-                    published.append(operation.arguments + operation.payload(buffer))
+                    publish = operation.to_publish(buffer)
+                    assert wire.peek_publish(buffer) == publish
+                    published.append(publish[1:5])
                 del buffer[: operation.end]
+                _check_compiled_code(buffer)
     except wire.NatsError as error:
         return published, error.line
     return published, b""

@@ -8,14 +8,19 @@ from typing import Final
 from streamlog.cli.command import CliCommand
 from streamlog.cli.output import OutputFormat, OutputOption, print_result
 from streamlog.client import compiled
-from streamlog.extensions import compiled_frames, compiled_sieve
+from streamlog.extensions import compiled_frames, compiled_sieve, compiled_wire
 from streamlog.model.version import SOFTWARE, VERSION
 
 
 def print_version(output: OutputOption = OutputFormat.TABLE) -> None:
     """Print the version, and whether the compiled codec is on."""
     python_version = platform.python_version()
-    codec_off_reason = compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not
+    codec_off_reason = (
+        compiled.why_not
+        or compiled_frames.why_not
+        or compiled_sieve.why_not
+        or compiled_wire.why_not
+    )
     codec_state_text = f"off ({codec_off_reason})" if codec_off_reason else "on"
     json_result = {
         "version": VERSION,

@@ -16,7 +16,13 @@ from streamlog.client.compiled import DISABLE_VARIABLE
 pytestmark = pytest.mark.exhaustive
 
 ROOT = Path(__file__).parents[2]
-SOURCES = ("client/_codec.c", "extensions/_frames.c", "extensions/_sieve.c", "extensions/crc32c.h")
+SOURCES = (
+    "client/_codec.c",
+    "extensions/_frames.c",
+    "extensions/_sieve.c",
+    "extensions/_wire.c",
+    "extensions/crc32c.h",
+)
 CAN_COMPILE = shutil.which("cc") and Path(sysconfig.get_path("include"), "Python.h").exists()
 
 

@@ -65,6 +65,7 @@ def test_nothing_of_the_build_is_left_in_the_image(build: tuple[ImageBuild, Laye
     assert list(packages.glob("streamlog/client/_codec.*.so"))
     assert list(packages.glob("streamlog/extensions/_frames.*.so"))
     assert list(packages.glob("streamlog/extensions/_sieve.*.so"))
+    assert list(packages.glob("streamlog/extensions/_wire.*.so"))
     assert not (packages / "tests").exists()
 
 

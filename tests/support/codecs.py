@@ -1,4 +1,4 @@
-"""The client, the frames and the cleaner with the compiled codec, and without it."""
+"""The client and the nodes with the compiled codec, and without it."""
 
 from __future__ import annotations
 
@@ -7,9 +7,11 @@ from contextlib import contextmanager
 import pytest
 
 from streamlog.client import compiled
-from streamlog.extensions import compiled_frames, compiled_sieve
+from streamlog.extensions import compiled_frames, compiled_sieve, compiled_wire
 
-WHY_NOT = compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not
+WHY_NOT = (
+    compiled.why_not or compiled_frames.why_not or compiled_sieve.why_not or compiled_wire.why_not
+)
 needs_codec = pytest.mark.skipif(bool(WHY_NOT), reason=f"no codec: {WHY_NOT}")
 
 
@@ -21,6 +23,7 @@ def using(codec):
         if codec is None:
             patch.setattr(compiled_frames, "codec", None)
             patch.setattr(compiled_sieve, "codec", None)
+            patch.setattr(compiled_wire, "codec", None)
         yield
 
 

@@ -159,22 +159,19 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
             buffer
             and bytes_since_yield < WORK_PER_TURN
             and self._close_reason is None
-            and (operation := wire.peek_operation(buffer)) is not None
-            and operation.name.endswith(b"PUB")
-            and operation.end <= len(buffer)
             and pubsub.may_publish
+            and (publish := wire.peek_publish(buffer)) is not None
         ):
-            self._publish(pubsub, operation)
-            del buffer[: operation.end]
-            bytes_since_yield += operation.end + OPERATION_COST_BYTES
+            self._publish(pubsub, publish)
+            del buffer[: publish[-1]]
+            bytes_since_yield += publish[-1] + OPERATION_COST_BYTES
         if not buffer:
             pubsub.send_now()
 
-    def _publish(self, pubsub: NatsPubSub, operation: NatsOperation) -> None:
-        if operation.name == b"HPUB" and not self._options.headers:
+    def _publish(self, pubsub: NatsPubSub, publish: wire.NatsPublish) -> None:
+        has_headers, subject, reply_subject, headers, body, _ = publish
+        if has_headers and not self._options.headers:
             raise NatsError(wire.UNKNOWN_OPERATION, "HPUB needs the option headers in CONNECT")
-        subject, reply_subject = operation.arguments
-        headers, body = operation.payload(self._stream.buffer)
         try:
             pubsub.publish(subject, reply_subject, headers, body)
         except NatsError as error:
@@ -188,7 +185,7 @@ class NatsConnection(BaseMessagingConnection[NatsError]):
         if name.endswith(b"PUB"):
             await pubsub.wait_until_may_publish(operation.arguments[0])
             self._require_session()
-            self._publish(pubsub, operation)
+            self._publish(pubsub, operation.to_publish(self._stream.buffer))
             return
         try:
             if name == b"SUB":

@@ -8,8 +8,9 @@ from __future__ import annotations
 import json
 import re
 from dataclasses import dataclass, field
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, TypeAlias
 
+from streamlog.extensions import compiled_wire
 from streamlog.model.errors import Reason
 from streamlog.protocols.messaging.errors import MessagingProtocolError
 
@@ -47,6 +48,10 @@ class NatsError(MessagingProtocolError):
         self.line = f"-ERR '{' '.join(text.split())}'\r\n".encode(errors="replace") if text else b""
 
 
+NatsPublish: TypeAlias = tuple[bool, bytes, bytes, bytes, bytes, int]
+"""The parts of a PUB or HPUB: whether it is an HPUB, its subject, reply subject, headers, body and size."""
+
+
 class NatsOperation(NamedTuple):
     """One parsed NATS operation, such as PUB or SUB. Its payload may not have arrived yet."""
 
@@ -57,8 +62,8 @@ class NatsOperation(NamedTuple):
     body_at: int
     end: int
 
-    def payload(self, buffer: bytearray) -> tuple[bytes, bytes]:
-        """Return the headers and the body of a PUB or HPUB. Raises NatsError.
+    def to_publish(self, buffer: bytearray) -> NatsPublish:
+        """Return all parts of a PUB or HPUB. Raises NatsError.
 
         The whole operation must be in the buffer, which means at least `end` bytes.
         """
@@ -66,7 +71,10 @@ class NatsOperation(NamedTuple):
             raise NatsError(
                 UNKNOWN_OPERATION, "a payload does not have the size that was announced"
             )
-        return bytes(buffer[self.headers_at : self.body_at]), bytes(buffer[self.body_at : body_end])
+        subject, reply_subject = self.arguments
+        headers = bytes(buffer[self.headers_at : self.body_at])
+        body = bytes(buffer[self.body_at : body_end])
+        return self.name == b"HPUB", subject, reply_subject, headers, body, self.end
 
 
 def peek_operation(buffer: bytearray) -> NatsOperation | None:
@@ -100,6 +108,19 @@ def peek_operation(buffer: bytearray) -> NatsOperation | None:
     return NatsOperation(
         name, arguments[:2], line_end, line_end + header_bytes, line_end + payload_bytes + 2
     )
+
+
+def peek_publish(buffer: bytearray) -> NatsPublish | None:
+    """Parse the PUB or HPUB at the start of the buffer without removing it. Raises NatsError.
+
+    Return None if the buffer begins with another operation, or with one that is incomplete.
+    """
+    if (codec := compiled_wire.codec) is not None and (publish := codec.nats_publish(buffer)):
+        return publish
+    operation = peek_operation(buffer)
+    if operation is None or not operation.name.endswith(b"PUB") or operation.end > len(buffer):
+        return None
+    return operation.to_publish(buffer)
 
 
 @dataclass(frozen=True, slots=True)

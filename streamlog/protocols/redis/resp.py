@@ -11,6 +11,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from streamlog.extensions import compiled_wire
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX
 from streamlog.protocols.messaging.errors import MessagingProtocolError
@@ -132,6 +133,8 @@ def peek_small_command(buffer: bytearray) -> tuple[list[bytes], int] | None:
     apply. The command must be complete, have at most SMALL_COMMAND_BYTES and 99 words, and have no CRLF
     in a word. Such a command is within LIMITS_AFTER_LOGIN, and can be split without a Python loop.
     """
+    if (codec := compiled_wire.codec) is not None and (command := codec.resp_command(buffer)):
+        return command
     if (count_match := _SMALL_ARRAY_HEADER_PATTERN.match(buffer)) is None:
         return None
     line_count = 2 * int(count_match[1]) + 1

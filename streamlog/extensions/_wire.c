@@ -1,0 +1,174 @@
+/* The compiled code for the brokers' protocols: it splits the most frequent frames of their clients.
+ *
+ * Python is the reference, and this is its fast path. Anything unusual, incomplete or wrong is
+ * declined by returning None. `compiled_wire.py` documents the functions.
+ *
+ * Invariant: the input is a connection's `bytearray`, which Python code could resize. So a function
+ * finds all its spans first, and creates no container, which could run the garbage collector, before
+ * it has copied them.
+ */
+#define PY_SSIZE_T_CLEAN
+#include <Python.h>
+
+#include <stdbool.h>
+#include <string.h>
+
+typedef struct {
+    const char *start, *end;
+} Span;
+
+static inline size_t size_of(Span span) { return (size_t)(span.end - span.start); }
+
+/* Gives the first `size_max` bytes of a bytearray. Returns false for any other object. */
+static bool take_input(PyObject *object, size_t size_max, Span *input) {
+    if (!PyByteArray_CheckExact(object)) return false;
+    size_t size = (size_t)PyByteArray_GET_SIZE(object);
+    input->start = PyByteArray_AS_STRING(object);
+    input->end = input->start + (size < size_max ? size : size_max);
+    return true;
+}
+
+/* Skips the text if the input begins with it. */
+static inline bool skip(Span *input, const char *text) {
+    size_t size = strlen(text);
+    if (size_of(*input) < size || memcmp(input->start, text, size)) return false;
+    input->start += size;
+    return true;
+}
+
+/* Reads a decimal number of one to seven digits, without a leading zero. */
+static bool read_number(Span *input, size_t *number) {
+    const char *first = input->start;
+    *number = 0;
+    while (input->start < input->end && *input->start >= '0' && *input->start <= '9') {
+        if (input->start - first == 7) return false;
+        *number = *number * 10 + (size_t)(*input->start++ - '0');
+    }
+    return input->start > first && (*first != '0' || input->start == first + 1);
+}
+
+static bool read_span(Span *input, size_t size, Span *span) {
+    if (size_of(*input) < size) return false;
+    *span = (Span){input->start, input->start + size};
+    input->start += size;
+    return true;
+}
+
+static void release_all(PyObject **items, size_t count) {
+    while (count) Py_XDECREF(items[--count]);
+}
+
+/* Copies the spans into new `bytes` objects. After a failure, none is left. */
+static bool copy_spans(const Span *spans, size_t count, PyObject **items) {
+    for (size_t index = 0; index < count; index++) {
+        Span span = spans[index];
+        items[index] = PyBytes_FromStringAndSize(span.start, (Py_ssize_t)size_of(span));
+        if (!items[index]) {
+            release_all(items, index);
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Redis. --------------------------------------------------------------------------------------- */
+
+enum { RESP_BYTES_MAX = 4 << 10, RESP_WORDS_MAX = 99 };
+
+static bool has_line_end(Span span) {
+    while ((span.start = memchr(span.start, '\r', size_of(span))))
+        if (++span.start < span.end && *span.start == '\n') return true;
+    return false;
+}
+
+static PyObject *resp_command(PyObject *Py_UNUSED(module), PyObject *buffer) {
+    Span input, spans[RESP_WORDS_MAX];
+    size_t count, size;
+    if (!take_input(buffer, RESP_BYTES_MAX, &input)) Py_RETURN_NONE;
+    const char *first = input.start;
+    if (!skip(&input, "*") || !read_number(&input, &count) || !skip(&input, "\r\n") || !count ||
+        count > RESP_WORDS_MAX)
+        Py_RETURN_NONE;
+    for (size_t index = 0; index < count; index++)
+        if (!skip(&input, "$") || !read_number(&input, &size) || !skip(&input, "\r\n") ||
+            !read_span(&input, size, &spans[index]) || !skip(&input, "\r\n") ||
+            has_line_end(spans[index]))
+            Py_RETURN_NONE;
+    Py_ssize_t command_size = input.start - first;
+    PyObject *items[RESP_WORDS_MAX];
+    if (!copy_spans(spans, count, items)) return NULL;
+    PyObject *words = PyList_New((Py_ssize_t)count);
+    if (!words) {
+        release_all(items, count);
+        return NULL;
+    }
+    for (size_t index = 0; index < count; index++)
+        PyList_SET_ITEM(words, (Py_ssize_t)index, items[index]);
+    return Py_BuildValue("Nn", words, command_size);
+}
+
+/* NATS. ---------------------------------------------------------------------------------------- */
+
+enum { NATS_LINE_BYTES_MAX = 4 << 10, NATS_PAYLOAD_BYTES_MAX = 1 << 20, NATS_WORDS_MAX = 4 };
+enum { SUBJECT, REPLY, HEADERS, BODY, NATS_SPANS };
+
+/* Reads the words that follow an operation's name, and its line end. Returns 0 to decline. */
+static size_t read_nats_words(Span *line, Span *words) {
+    for (size_t count = 0;; count++) {
+        bool is_separated = false;
+        while (skip(line, " ")) is_separated = true;
+        if (skip(line, "\r\n")) return count;
+        if (!is_separated || count == NATS_WORDS_MAX) return 0;
+        words[count].start = line->start;
+        while (line->start < line->end && (unsigned char)*line->start > ' ') line->start++;
+        if ((words[count].end = line->start) == words[count].start) return 0;
+    }
+}
+
+static bool is_number(Span word, size_t *number) {
+    return read_number(&word, number) && !size_of(word);
+}
+
+static PyObject *nats_publish(PyObject *Py_UNUSED(module), PyObject *buffer) {
+    Span input, line, words[NATS_WORDS_MAX], spans[NATS_SPANS];
+    if (!take_input(buffer, SIZE_MAX, &input) || !take_input(buffer, NATS_LINE_BYTES_MAX, &line))
+        Py_RETURN_NONE;
+    const char *first = input.start;
+    bool has_headers = skip(&line, "H");
+    if (!skip(&line, "PUB")) Py_RETURN_NONE;
+    size_t count = read_nats_words(&line, words), sizes = has_headers ? 2 : 1;
+    size_t header_size = 0, payload_size;
+    if (count < sizes + 1 || count > sizes + 2 || !is_number(words[count - 1], &payload_size) ||
+        (has_headers && !is_number(words[count - 2], &header_size)) ||
+        payload_size > NATS_PAYLOAD_BYTES_MAX || header_size > payload_size)
+        Py_RETURN_NONE;
+    spans[SUBJECT] = words[0];
+    spans[REPLY] = count == sizes + 2 ? words[1] : (Span){first, first};
+    input.start = line.start;
+    if (!read_span(&input, header_size, &spans[HEADERS]) ||
+        !read_span(&input, payload_size - header_size, &spans[BODY]) || !skip(&input, "\r\n"))
+        Py_RETURN_NONE;
+    Py_ssize_t operation_size = input.start - first;
+    PyObject *items[NATS_SPANS];
+    if (!copy_spans(spans, NATS_SPANS, items)) return NULL;
+    PyObject *result = Py_BuildValue("OOOOOn", has_headers ? Py_True : Py_False, items[SUBJECT],
+                                     items[REPLY], items[HEADERS], items[BODY], operation_size);
+    release_all(items, NATS_SPANS);
+    return result;
+}
+
+/* The module. ---------------------------------------------------------------------------------- */
+
+#define METHOD(name) {#name, name, METH_O, NULL}
+
+static PyMethodDef FUNCTIONS[] = {METHOD(resp_command), METHOD(nats_publish), {0}};
+
+static PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "streamlog.extensions._wire",
+                             .m_size = -1, .m_methods = FUNCTIONS};
+
+PyMODINIT_FUNC PyInit__wire(void) {
+    PyObject *module = PyModule_Create(&MODULE);
+    /* hatch_build.py defines the macro. */
+    if (module && PyModule_AddStringMacro(module, SOURCE_CHECKSUM) < 0) Py_CLEAR(module);
+    return module;
+}

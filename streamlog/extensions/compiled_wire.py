@@ -1,0 +1,29 @@
+"""Loads the compiled code for the brokers' protocols, `_wire.c`, and describes its functions.
+
+Callers read `compiled_wire.codec` at each use. Each function has a reference in Python, which its
+docstring names. A function that returns None has declined its input. The caller then runs the
+reference, which gives the result or the error.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Protocol
+
+from streamlog.extensions.loading import load_extension
+
+
+class WireCodec(Protocol):
+    """The functions of the C extension that splits clients' frames. None changes its buffer."""
+
+    def resp_command(self, buffer: bytearray, /) -> tuple[list[bytes], int] | None:
+        """Split the Redis command at the start of the buffer, like `resp.peek_small_command`."""
+
+    def nats_publish(
+        self, buffer: bytearray, /
+    ) -> tuple[bool, bytes, bytes, bytes, bytes, int] | None:
+        """Split the PUB or HPUB at the start of the buffer, like `nats.wire.peek_publish`."""
+
+
+codec: WireCodec | None
+codec, why_not = load_extension("streamlog.extensions._wire", Path(__file__).parent)

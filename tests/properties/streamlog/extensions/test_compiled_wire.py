@@ -1,0 +1,100 @@
+"""The compiled code for the brokers' protocols gives the results of its Python reference, or declines."""
+
+import gc
+import sys
+import tracemalloc
+from typing import Any
+
+import pytest
+from hypothesis import example, given
+from hypothesis import strategies as st
+
+from streamlog.extensions import compiled_wire
+from streamlog.protocols.nats import wire
+from streamlog.protocols.redis import resp
+from tests.support.codecs import using
+
+CODEC: Any = compiled_wire.codec
+pytestmark = pytest.mark.skipif(CODEC is None, reason=compiled_wire.why_not)
+
+PIECES = st.sampled_from(
+    [b"\r\n", b"\r", b"\n", b" ", b"\t", b"$1", b"*1", b"0", b"1", b"a", b"\xff"]
+)
+TEXTS = st.lists(PIECES, max_size=4).map(b"".join)
+EDITS = st.lists(st.tuples(st.integers(0, 50), st.integers(0, 2), TEXTS), max_size=2)
+SUBJECTS = st.sampled_from([b"a", b"12", b"a.\xff.*"])
+
+
+def edited(data, edits, size):
+    buffer = bytearray(data)
+    for position, length, replacement in edits:
+        buffer[position : position + length] = replacement
+    return bytearray(bytes(buffer[:size]))  # An exact allocation lets the sanitizer see its end.
+
+
+def reference(peek, buffer):
+    with using(None):
+        return peek(buffer)
+
+
+def nats_publish(subject, reply, headers, body):
+    if headers is None:
+        return b"PUB %b %b %d\r\n%b\r\n" % (subject, reply, len(body), body)
+    sizes = len(headers), len(headers + body)
+    return b"HPUB %b %b %d %d\r\n%b\r\n" % (subject, reply, *sizes, headers + body)
+
+
+@given(st.lists(TEXTS, max_size=4), EDITS, st.integers(0, 99))
+@example([b"a" * (resp.SMALL_COMMAND_BYTES - 13)], [], 9_999)
+@example([b"a" * (resp.SMALL_COMMAND_BYTES - 12)], [], 9_999)
+@example([b""] * 99, [], 9_999)
+@example([b""] * 100, [], 9_999)
+@example([b"a"], [(5, 0, b"0")], 99)
+@example([b"a"], [(5, 0, b"1844674407370955161")], 99)
+def test_a_compiled_redis_command_is_the_references(words, edits, size):
+    buffer = edited(resp.encode(words, 2) * 2, edits, size)
+    assert CODEC.resp_command(buffer) == reference(resp.peek_small_command, buffer)
+
+
+@given(SUBJECTS, SUBJECTS | st.just(b""), st.none() | TEXTS, TEXTS, EDITS, st.integers(0, 99))
+@example(b"a" * wire.LINE_BYTES_MAX, b"", None, b"", [], 1 << 30)
+@example(b"a" * (wire.LINE_BYTES_MAX - 8), b"", None, b"", [], 1 << 30)
+@example(b"a", b"", None, bytes(wire.PAYLOAD_BYTES_MAX + 1), [], 1 << 30)
+@example(b"a", b"b c", None, b"", [], 99)
+@example(b"a", b"b c d e", b"", b"", [], 99)
+@example(b"a", b"", b"", b"", [(8, 1, b"1")], 99)
+def test_a_compiled_nats_message_is_the_references(subject, reply, headers, body, edits, size):
+    buffer = edited(nats_publish(subject, reply, headers, body) * 2, edits, size)
+    assert (publish := CODEC.nats_publish(buffer)) is None or publish == reference(
+        wire.peek_publish, buffer
+    )
+
+
+@given(SUBJECTS, SUBJECTS | st.just(b""), st.none() | TEXTS, TEXTS)
+def test_the_compiled_code_takes_ordinary_nats_messages(subject, reply, headers, body):
+    data = nats_publish(subject, reply, headers, body)
+    expected = headers is not None, subject, reply, headers or b"", body, len(data)
+    assert CODEC.nats_publish(bytearray(data)) == expected
+
+
+def test_the_compiled_code_declines_other_objects_and_leaks_nothing():
+    commands = (
+        resp.encode([b"XADD", b"key", bytes(99)], 2),
+        nats_publish(b"ab", b"cd", b"ef", b"gh"),
+    )
+    inputs = [None, *commands, *(bytearray(each[:end]) for each in commands for end in (-1, None))]
+
+    def after(rounds):
+        for _ in range(rounds):
+            results = [(CODEC.resp_command(each), CODEC.nats_publish(each)) for each in inputs]
+        assert results[:3] == [(None, None)] * 3
+        gc.collect()
+        return [sys.getrefcount(each) for each in inputs[1:]], tracemalloc.get_traced_memory()[0]
+
+    tracemalloc.start()
+    try:
+        (references, memory), (later_references, later_memory) = after(10), after(1_000)
+    finally:
+        tracemalloc.stop()
+    assert later_references == references
+    assert later_memory - memory < 5_000

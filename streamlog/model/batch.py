@@ -382,9 +382,8 @@ class BatchDraft:
             format_and_flags=self.format_and_flags | APPEND_TIME,
             max_timestamp_ms=append_time_ms,
         )
-        return replace(
-            timestamped_draft, payload_checksum=payload_crc32c(timestamped_draft, self.payload)
-        )
+        timestamped_draft.payload_checksum = payload_crc32c(timestamped_draft, self.payload)
+        return timestamped_draft
 
     def frame(
         self, base: int, term: int, append_time_ms: int | None = None, *, slot_bits: int = 0

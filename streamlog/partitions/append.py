@@ -14,8 +14,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from functools import partial
+from functools import lru_cache, partial
 from typing import Final
+
+from zstandard import ZstdCompressor
 
 from replication.ports import Clock, ComputeWorker
 from streamlog.cluster.metadata.state import Topic
@@ -129,6 +131,8 @@ class Appender:
         self._counters = counters
         self._recoder = BatchRecoder()
         self._decompressor = new_decompressor()
+        self._loop_compressor = lru_cache(maxsize=4)(new_compressor)
+        """Returns a reused compressor for a level. Only the event loop's thread may use it."""
         self._appends_awaiting_commit: dict[asyncio.Future[None], list[_UnsettledAppend]] = {}
         """The uncommitted appends, grouped by the future that reports their commit.
 
@@ -294,7 +298,10 @@ class Appender:
         encode = partial(
             _encode_records, partition, records, config, producer_id, producer_epoch, sequence
         )
-        draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
+        if records.ByteSize() <= INLINE_BYTES:
+            draft = encode(self._loop_compressor)
+        else:
+            draft = await self._worker.run(partial(encode, new_compressor))
         pending_append = self.append(
             partition, draft, config, limit_timestamps=False, require_keys=False
         )
@@ -335,16 +342,17 @@ def _encode_records(
     producer_id: int,
     producer_epoch: int,
     sequence: int | None,
+    compressor_for_level: Callable[[int], ZstdCompressor],
 ) -> BatchDraft:
     """Encode records as one batch, compressed as their topic requires, so that it needs no recoding."""
-    records = record_set.records
+    records = record_set.records[:]  # Each pass over the field itself would create new wrappers.
     timestamps_ms = [record.timestamp_delta_ms for record in records]
     for index, record in enumerate(records):
         record.offset_delta = index
         record.timestamp_delta_ms = timestamps_ms[index] - timestamps_ms[0]
     is_uncompressed = config.compression_type == "none"
     encoded_payload = encode_payload(
-        record_set, None if is_uncompressed else new_compressor(config.compression_level)
+        record_set, None if is_uncompressed else compressor_for_level(config.compression_level)
     )
     flags = format_.HAS_PRODUCER | encoded_payload.codec << format_.CODEC_SHIFT
     flags |= 0 if sequence is None else format_.TRANSACTIONAL

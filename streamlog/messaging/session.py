@@ -63,6 +63,7 @@ from streamlog.messaging.transport.link import SettleOutcome
 from streamlog.messaging.transport.live_routes import LiveSubscription
 from streamlog.messaging.transport.stream import StreamTrim, TopicStream
 from streamlog.messaging.transport.stream_entries import FIRST_ID, LAST_ID, EntryId, StreamEntry
+from streamlog.messaging.transport.stream_writer import PendingAddition
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.cluster_version import VERSION_WITH_MQTT, VERSION_WITH_STREAMS
@@ -79,6 +80,7 @@ __all__ = [
     "ConnectOptions",
     "DecodedMessage",
     "FetchedMessage",
+    "FlowControl",
     "HubConnection",
     "HubConnectionListener",
     "ImplicitDestinations",
@@ -102,6 +104,7 @@ __all__ += [
     "LAST_ID",
     "STREAMS_MAX",
     "EntryId",
+    "PendingAddition",
     "StreamCursor",
     "StreamEntry",
     "StreamReplyReader",

@@ -52,7 +52,7 @@ class CatalogMirror:
 
         The old form is None for a new entry, and the new form is None for a removed one.
         """
-        self._monotonic_s = asyncio.get_running_loop().time
+        self.monotonic_s = asyncio.get_running_loop().time
         self._lease_end_s = -inf
         self.lease_held_since_s = inf
         """The event loop's time at which the node last got a lease after being without one."""
@@ -69,7 +69,7 @@ class CatalogMirror:
     @property
     def is_current(self) -> bool:
         """Whether the node has a lease from the catalog's leader, and so may route messages."""
-        return self._monotonic_s() < self._lease_end_s
+        return self.monotonic_s() < self._lease_end_s
 
     async def wait_until_current(self) -> Topology:
         """Wait until this node has a lease, and return its copy of the catalog.
@@ -119,7 +119,7 @@ class CatalogMirror:
     async def follow_leader(self, topic_id: int) -> None:
         """Poll the leader for changes and renew the lease, until this is cancelled."""
         while True:
-            requested_at_s = self._monotonic_s()
+            requested_at_s = self.monotonic_s()
             may_long_poll = requested_at_s + 2 * POLL_S < self._lease_end_s
             request = pb.FollowRequest(
                 caller=self.caller, version=self.version, waits=may_long_poll
@@ -139,7 +139,7 @@ class CatalogMirror:
             self.full_nodes = {*response.full_nodes}
             self.nodes_with_disk_space = {*response.nodes_with_room}
             if not self.is_current:
-                self.lease_held_since_s = self._monotonic_s()
+                self.lease_held_since_s = self.monotonic_s()
             self._lease_end_s = requested_at_s + LEASE_S
             self.changes.notify()
 

@@ -36,8 +36,10 @@ class FlowControl:
         self._core = core
         self._guard = guard
         self._refresh_credit = refresh_credit
+        self._node_limit = core.destinations.unstored_bytes
         self.unstored_bytes = 0
-        self._last_progress_ms = 0.0
+        self._monotonic_s = core.mirror.monotonic_s
+        self._last_progress_s = 0.0
         self.blocked_since_ms: float | None = None
         """When the publish that is waiting now began to wait, on the monotonic clock."""
         self._is_writable = True
@@ -46,7 +48,13 @@ class FlowControl:
     @property
     def may_publish(self) -> bool:
         """Whether the messages that have arrived so far may be published now."""
-        return not self.why_blocked()
+        if (
+            self.unstored_bytes
+            or self._guard.user
+            or self._node_limit.used >= self._node_limit.limit
+        ):
+            return not self.why_blocked()
+        return self._core.mirror.is_current
 
     def why_blocked(self) -> str:
         """Return why `may_publish` is false, or "" if it is true."""
@@ -77,17 +85,25 @@ class FlowControl:
         Pass a negative number once they are stored.
         """
         if added_bytes < 0 or not self.unstored_bytes:
-            self._last_progress_ms = self._core.clock.monotonic_ms()
+            self._last_progress_s = self._monotonic_s()
         self.unstored_bytes += added_bytes
+
+    def hold_unstored_bytes(self, added_bytes: int) -> None:
+        """Count bytes like `add_unstored_bytes`, and also against the user's share of the node's limit."""
+        if self.unstored_bytes + added_bytes and (added_bytes < 0 or not self.unstored_bytes):
+            self._last_progress_s = self._monotonic_s()
+        self.unstored_bytes += added_bytes
+        self._node_limit.take(self._guard.user, added_bytes)
+        if added_bytes < 0:
+            self._core.destinations.changes.notify_soon()
 
     def _is_below_unstored_limit(self) -> bool:
         if (
             self.unstored_bytes
-            and self._core.clock.monotonic_ms() > self._last_progress_ms + STALLED_MS
+            and 1_000 * (self._monotonic_s() - self._last_progress_s) > STALLED_MS
         ):
             return False
-        unstored_limit = self._core.destinations.unstored_bytes
-        return self.unstored_bytes < SESSION_UNSTORED_BYTES_MAX and unstored_limit.may_take(
+        return self.unstored_bytes < SESSION_UNSTORED_BYTES_MAX and self._node_limit.may_take(
             self._guard.user
         )
 

@@ -25,9 +25,12 @@ from streamlog.messaging.connection.transaction_parts import (
 )
 from streamlog.messaging.guard import check_destination
 from streamlog.messaging.hub.rows import ROW_OVERHEAD_BYTES
-from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.transport.hub_directory import hub_of_destination
-from streamlog.messaging.transport.writers import AtomicBatch, split_into_batches
+from streamlog.messaging.transport.writers import (
+    MESSAGE_OVERHEAD_BYTES,
+    AtomicBatch,
+    split_into_batches,
+)
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.access.rules import QuotaKind
 from streamlog.model.cluster_version import VERSION_WITH_MQTT, VERSION_WITH_QUEUE_TRANSACTIONS

@@ -7,7 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import count
-from typing import Any, Final, cast
+from typing import Final
 
 from replication.group import GroupHost
 from replication.ports import Clock, Random
@@ -23,6 +23,7 @@ from streamlog.messaging.transport.live_relay import LiveRelay, LiveWriter
 from streamlog.messaging.transport.stream import TopicStream
 from streamlog.messaging.transport.stream_writer import RedisStreamWriter
 from streamlog.messaging.transport.writers import (
+    MESSAGE_OVERHEAD_BYTES,
     SENDING_BYTES_MAX,
     BatchWriter,
     DelayWriter,
@@ -53,7 +54,6 @@ from streamlog.serving.budget import ByteBudget
 
 UNSTORED_BYTES_MAX: Final = 128 << 20
 """The most bytes of published messages that a node has not stored yet. At the limit, publishers wait."""
-MESSAGE_OVERHEAD_BYTES: Final = 200
 REFUSAL_MEMORY_MS: Final = 600_000
 """How long a node remembers that a destination has refused a message.
 
@@ -105,7 +105,8 @@ class DestinationWriters:
             cluster.view, writer_resources, ProducerEpochs(cluster), self.ids, self._connect_to_host
         )
         self._links: dict[tuple[str, str, int], QueueLink] = {}
-        self._non_queue_writers: dict[tuple[str, str, str], BatchWriter[Any]] = {}
+        self._non_queue_writers: dict[tuple[str, str, str], BatchWriter[bytes]] = {}
+        self._stream_writers: dict[str, RedisStreamWriter] = {}
         self._stream_producer_epochs = ProducerEpochs(cluster)
         self.unstored_bytes = SharedLimit(UNSTORED_BYTES_MAX)
         self.changes = ChangeSignal()
@@ -222,14 +223,11 @@ class DestinationWriters:
 
         Use it before the next `await`, or it may be discarded.
         """
-        if (key := ("stream", "", stream.topic.name)) not in self._non_queue_writers:
-            writer_dependencies = (
-                self._link_services.sending,
-                self._stream_producer_epochs,
-                self._clock,
+        if (writer := self._stream_writers.get(stream.topic.name)) is None:
+            writer = self._stream_writers[stream.topic.name] = RedisStreamWriter(
+                stream, self._link_services.sending, self._stream_producer_epochs, self._clock
             )
-            self._non_queue_writers[key] = RedisStreamWriter(stream, *writer_dependencies)
-        return cast(RedisStreamWriter, self._non_queue_writers[key])
+        return writer
 
     def _new_writer(self, binding: CatalogBinding) -> BatchWriter[bytes]:
         name = binding.destination
@@ -258,6 +256,9 @@ class DestinationWriters:
         }
         self._non_queue_writers = {
             key: writer for key, writer in self._non_queue_writers.items() if not writer.is_idle
+        }
+        self._stream_writers = {
+            name: writer for name, writer in self._stream_writers.items() if not writer.is_idle
         }
         for key in [key for key, link in self._links.items() if link.is_idle]:
             self._links.pop(key).end(StreamlogError(Reason.UNKNOWN_QUEUE, "the link was idle"))

@@ -16,6 +16,9 @@ from replication.ports import Clock
 from streamlog.messaging.transport.stream import StreamBounds, StreamTrim, TopicStream
 from streamlog.messaging.transport.stream_entries import EntryId
 from streamlog.messaging.transport.writers import (
+    BATCH_BYTES,
+    BATCH_RECORDS,
+    MESSAGE_OVERHEAD_BYTES,
     BatchWriter,
     ProducerEpochs,
     Refusals,
@@ -36,7 +39,7 @@ of the quickest clients are read in the second.
 AddResult = EntryId | StreamlogError
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class PendingAddition:
     """An entry that XADD has accepted, and that waits to be stored."""
 
@@ -45,7 +48,11 @@ class PendingAddition:
     trim: StreamTrim | None
     create: Callable[[], Awaitable[object]] | None
     """A function that creates the stream again if it has been deleted meanwhile."""
-    done: Callable[[AddResult], None]
+    on_result: Callable[[], None]
+    """The callback for when `result` is set."""
+    release: Callable[[int], None] | None = None
+    """The function to which the entry's memory is returned before that, as a negative number of bytes."""
+    result: AddResult | None = None
 
     def __len__(self) -> int:
         return self.size_bytes
@@ -65,32 +72,65 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
         self._stream = stream
         self._producer_epochs = epochs
         self._clock = clock
+        self._open_batch: list[PendingAddition] = []
+        self._open_batch_bytes = 0
 
-    def add(self, *additions: PendingAddition) -> None:
-        """Store entries in one batch after all earlier ones, and then call the `done` of each."""
-        self.put(additions, lambda _: None)
+    def add(self, addition: PendingAddition) -> None:
+        """Store an entry after all earlier ones, and then give it its result."""
+        batch = self._open_batch
+        if (
+            self._waiting_batches
+            and self._waiting_batches[-1][0] is batch
+            and len(batch) < BATCH_RECORDS
+            and self._open_batch_bytes < BATCH_BYTES
+        ):
+            batch.append(addition)
+            self._open_batch_bytes += addition.size_bytes
+        else:
+            self._open_batch = [addition]
+            self._open_batch_bytes = addition.size_bytes
+            self.put(self._open_batch, _ignore)
+
+    def add_together(self, additions: list[PendingAddition]) -> None:
+        """Store entries in one batch after all earlier ones, and then give each its result."""
+        self.put(additions, _ignore)
 
     async def _store_batch(self, records: list[PendingAddition]) -> Refusals:
-        while records:
-            stream = self._stream = self._stream.look_up_again()
-            try:
-                producer_id, epoch = await self._producer_epochs.allocate()
-                request = AppendRequest(producer_id=producer_id, epoch=epoch)
-                request.records.records.extend(timestamped_records(records, self._clock))
-                results = await trim_and_get_entry_ids(
-                    stream, records, await stream.append(request)
-                )
-            except StreamlogError as error:
-                if error.reason is Reason.UNKNOWN_TOPIC:
-                    records = await _recreate_stream(records, error)
-                    continue
-                results = [error] * len(records)
-            for addition, result in zip(records, results, strict=True):
-                addition.done(result)
-            break
+        if not self._waiting_batches:
+            self._open_batch = []  # An idle writer must not keep its last entries.
+        try:
+            await self._append(records)
+        except StreamlogError as error:
+            if records := await _recreate_stream(records, error):
+                try:
+                    await self._append(records)
+                except StreamlogError as second_error:
+                    finish_additions(records, [second_error] * len(records))
         for _ in range(BATCH_LINGER_LOOP_TURNS if len(records) > 1 else 0):
             await asyncio.sleep(0)
         return {}
+
+    async def _append(self, batch: list[PendingAddition]) -> None:
+        """Store a batch, and give each entry its result. After a StreamlogError, none has a result."""
+        stream = self._stream = self._stream.look_up_again()
+        producer_id, epoch = await self._producer_epochs.allocate()
+        request = AppendRequest(producer_id=producer_id, epoch=epoch)
+        request.records.records.extend(timestamped_records(batch, self._clock))
+        response = await stream.append(request)
+        finish_additions(batch, await trim_and_get_entry_ids(stream, batch, response))
+
+
+def _ignore(_: Refusals) -> None:
+    pass
+
+
+def finish_additions(batch: Sequence[PendingAddition], results: Sequence[AddResult]) -> None:
+    """Give each entry its result, release its memory, and tell its client."""
+    for addition, result in zip(batch, results, strict=True):
+        addition.result = result
+        if addition.release is not None:
+            addition.release(-addition.size_bytes - MESSAGE_OVERHEAD_BYTES)
+        addition.on_result()
 
 
 def timestamped_records(batch: Sequence[PendingAddition], clock: Clock) -> list[Record]:
@@ -107,7 +147,8 @@ async def trim_and_get_entry_ids(
 ) -> list[AddResult]:
     """Apply the MAXLEN and MINID trims of a stored batch, and return each entry's id or error."""
     time_ms, base_offset = stream.id_of(response.base_offset, response.timestamp_ms)
-    ids = [EntryId(time_ms, base_offset + index) for index in range(len(batch))]
+    offsets = range(base_offset, base_offset + len(batch))
+    ids = [tuple.__new__(EntryId, (time_ms, offset)) for offset in offsets]  # This avoids a call.
     try:
         if trims := _due_trims(batch, response):
             await retrying(partial(_apply_trims, stream, trims), None)
@@ -125,23 +166,20 @@ async def trim_and_get_entry_ids(
 async def _recreate_stream(
     batch: list[PendingAddition], error: StreamlogError
 ) -> list[PendingAddition]:
-    """Recreate a stream that was deleted before a batch of XADDs was stored.
+    """Recreate a stream if `error` says that it was deleted before a batch of XADDs was stored.
 
-    Return the entries to store again. An entry that may not create the stream, or has already done so
-    once, fails instead.
+    Return the entries to store again. The others fail, such as those that may not create the stream.
     """
     additions_to_retry = []
     for addition in batch:
-        recreate_stream = addition.create
-        addition.create = None
-        if recreate_stream is None:
-            addition.done(error)
+        if error.reason is not Reason.UNKNOWN_TOPIC or addition.create is None:
+            finish_additions([addition], [error])
             continue
         try:
-            await recreate_stream()
+            await addition.create()
             additions_to_retry.append(addition)
         except StreamlogError as refusal:
-            addition.done(refusal)
+            finish_additions([addition], [refusal])
     return additions_to_retry
 
 

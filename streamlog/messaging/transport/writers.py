@@ -43,6 +43,8 @@ BATCH_BYTES: Final = 512 << 10
 
 The same limits apply to the batches of a single publisher.
 """
+MESSAGE_OVERHEAD_BYTES: Final = 200
+"""The memory that is charged for a message that is not stored yet, in addition to its record."""
 SENDING_BYTES_MAX: Final = 64 << 20
 SMALL_BATCH_BYTES: Final = 16 << 10
 """The largest batch that does not count against SENDING_BYTES_MAX.

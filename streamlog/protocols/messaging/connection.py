@@ -170,13 +170,20 @@ class BaseMessagingConnection(ABC, Generic[RefusalT]):
         waiting, and leaves the others to the caller. Waking the connection's task for each frame would cost
         more than most frames do. An exception from `handle_frames` ends the connection.
         """
+        scheduler = self._resources.output_scheduler
 
         def on_input() -> None:
+            is_first_in_turn = not scheduler.is_write_due
+            scheduler.is_write_due = True
             try:
                 if self._close_reason is None:
                     handle_frames()
             except Exception as error:
                 self.end(self._to_close_reason(error))
+            if is_first_in_turn and scheduler.scheduled_outputs:
+                scheduler.write_early()
+            elif is_first_in_turn:
+                scheduler.is_write_due = False
 
         self._stream.on_input = on_input
         try:

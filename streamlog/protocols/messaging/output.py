@@ -34,17 +34,31 @@ class OutputScheduler:
 
     def __init__(self) -> None:
         self._call_soon = asyncio.get_running_loop().call_soon
-        self._scheduled_outputs: deque[ConnectionOutput] = deque()
+        self.scheduled_outputs: deque[ConnectionOutput] = deque()
         self._recipient_count_by_body_id: Counter[int] = Counter()
+        self.is_write_due = False
+        """Whether a call that writes the queued outputs is sure to follow."""
         self.unread_bytes = 0
         """The total size of the output that the node's clients have not read yet."""
 
     def schedule(self, output: ConnectionOutput) -> None:
         """Queue a connection's output buffer to be written soon. It must not be queued already."""
-        if not self._scheduled_outputs:
-            self._call_soon(self._write_scheduled_outputs)
-        self._scheduled_outputs.append(output)
+        if not self.is_write_due:
+            self.is_write_due = True
+            self._call_soon(self._write_when_due)
+        self.scheduled_outputs.append(output)
         output.is_scheduled = True
+
+    def write_early(self) -> None:
+        """Write the queued outputs now. Those that follow in this turn of the event loop wait for its end.
+
+        An idle node thus answers without delay, and a busy one makes only a few more system calls. The
+        caller must have found `is_write_due` false, and have set it before it added any output.
+        """
+        try:
+            self._write_scheduled_outputs()
+        finally:
+            self._call_soon(self._write_when_due)
 
     def adjust_body_recipient_count(self, body: bytes, count_delta: int) -> None:
         """Add (1) or remove (-1) a client that is being sent a large message body.
@@ -59,20 +73,20 @@ class OutputScheduler:
         elif previous_count and not new_count:
             self.unread_bytes -= len(body)
 
-    def _write_scheduled_outputs(self) -> None:
-        scheduled_outputs = self._scheduled_outputs
-        work_bytes = 0
+    def _write_when_due(self) -> None:
         try:
-            while scheduled_outputs and work_bytes < WORK_PER_TURN:
-                try:
-                    work_bytes += SLICE_BYTES + scheduled_outputs[0].write_pending()
-                finally:
-                    del scheduled_outputs[
-                        0
-                    ]  # Removing it earlier would let `schedule` start a second writer.
+            self._write_scheduled_outputs()
         finally:
-            if scheduled_outputs:
-                self._call_soon(self._write_scheduled_outputs)
+            if self.scheduled_outputs:
+                self._call_soon(self._write_when_due)
+            else:
+                self.is_write_due = False
+
+    def _write_scheduled_outputs(self) -> None:
+        scheduled_outputs = self.scheduled_outputs
+        work_bytes = 0
+        while scheduled_outputs and work_bytes < WORK_PER_TURN:
+            work_bytes += SLICE_BYTES + scheduled_outputs.popleft().write_pending()
 
 
 class ConnectionOutput:
@@ -119,6 +133,13 @@ class ConnectionOutput:
         self._buffered_bytes += len(frames)
         if self._buffered_bytes >= FLUSH_THRESHOLD_BYTES:
             self._write_frames()
+
+    def write_now(self, frames: bytes) -> None:
+        """Send frames like `add`, but at once if no others wait. Use it when no more will follow soon."""
+        if self.is_scheduled or self._shared_body:
+            self.add(frames)
+        else:
+            self._write(frames)
 
     def add_with_callback(self, frames: bytes, on_sent: Callable[[], None]) -> None:
         """Write frames now, and call `on_sent` if and when the stream has accepted them."""

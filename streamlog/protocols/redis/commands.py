@@ -23,6 +23,12 @@ from streamlog.protocols.redis.resp import RedisError, Reply
 SYNTAX_ERROR: Final = "ERR syntax error"
 WRONG_TYPE_ERROR: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NOT_INTEGER_ERROR: Final = "ERR value is not an integer or out of range"
+WORK_PER_TURN: Final = 64 << 10
+"""How many bytes a connection processes before it yields to the event loop.
+
+Each command counts as COMMAND_COST_BYTES bytes, in addition to its size.
+"""
+COMMAND_COST_BYTES: Final = 256
 
 StateT = TypeVar("StateT")
 
@@ -70,12 +76,6 @@ class RedisCommand:
     """Redis's flags for COMMAND, with spaces between them. `no_auth` and `no_multi` take effect."""
     key_positions: tuple[int, int, int] = (0, 0, 0)
     """The positions of the first and the last key, and the step between keys, for COMMAND."""
-    try_start: Callable[[RedisCommandContext, list[bytes]], bool] | None = None
-    """An optional synchronous fast path that starts a pipelined write in place of the handler `run`.
-
-    It either starts the command, calls `reserve_reply` once and returns True, or does nothing and
-    returns False because the command would have to wait. It raises the same errors as `run`.
-    """
 
 
 class RedisCommandContext(Protocol):
@@ -114,12 +114,6 @@ class RedisCommandContext(Protocol):
 
         `create` is both the lookup key and the factory that is called on first use. If the object has a
         `close` method, that is called when the session ends.
-        """
-
-    def reserve_reply(self) -> Callable[[Reply], None]:
-        """Reserve the next position in the connection's reply order, and return a callback for that reply.
-
-        The reply passed to the callback is sent once all earlier replies have been sent.
         """
 
     def blocking(self, timeout_s: float) -> AbstractAsyncContextManager[None]:

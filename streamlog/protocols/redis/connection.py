@@ -2,8 +2,7 @@
 
 Commands start in order. Consecutive writes of one kind, such as XADDs, are pipelined: their replies
 are awaited only when no more input is buffered, so writes that arrive together share commits.
-There is also a fast path for a write that need not wait. It starts when its bytes arrive, and its
-commit's callback sends the reply, so neither step wakes the connection's task.
+An XADD that need not wait bypasses the connection's task (see `fast_xadd`).
 
 Invariant: replies are sent in order, and any other command starts only after those writes are done.
 """
@@ -39,12 +38,14 @@ from streamlog.protocols.redis.batches import (
     group_into_atomic_steps,
 )
 from streamlog.protocols.redis.commands import (
+    COMMAND_COST_BYTES,
+    WORK_PER_TURN,
     DeferredReply,
     RedisCommand,
     RedisCommandContext,
     StateT,
 )
-from streamlog.protocols.redis.reserved_replies import ReservedReplies
+from streamlog.protocols.redis.fast_xadd import FastXadd
 from streamlog.protocols.redis.resp import RedisError, Reply
 
 SERVICE: Final = "Redis"
@@ -53,12 +54,6 @@ PENDING_BYTES_MAX: Final = 1 << 20
 """A pipeline waits for its replies after this many argument bytes, or PENDING_REPLIES_MAX commands."""
 BLOCKED_INPUT_BYTES: Final = 1 << 20
 """How much input is buffered while a command such as BLPOP blocks, in order to notice a disconnect."""
-WORK_PER_TURN: Final = 64 << 10
-"""How many bytes a connection processes before it yields to the event loop.
-
-Each command counts as COMMAND_COST_BYTES bytes, in addition to its size.
-"""
-COMMAND_COST_BYTES: Final = 256
 
 _WRONG_PASSWORD: Final = "WRONGPASS invalid username-password pair or user is disabled."  # noqa: S105
 _LOG = logging.getLogger(__name__)
@@ -83,11 +78,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         self._decoder = resp.RespDecoder()
         self._states: dict[object, object] = {}
         self._pending_replies: list[Reply | DeferredReply] = []
-        self._reserved_replies = ReservedReplies(self._send_reserved_reply)
-        """The unsent replies of commands that were started by their synchronous fast path, `try_start`.
-
-        They are sent before the replies in `_pending_replies`.
-        """
+        self._fast_xadd = FastXadd(self._output, self._send_reply)
+        """The XADDs that have started without the task. Their replies precede `_pending_replies`."""
         self._current_pipeline_group = ""
         self._pipelined_argument_bytes = 0
         self._work_since_yield = 0
@@ -115,7 +107,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         limits = resp.LIMITS_BEFORE_LOGIN if self.must_log_in else resp.LIMITS_AFTER_LOGIN
         await self._yield_to_event_loop_if_due()
         while True:
-            while self._start_commands_at_once():
+            while buffer and (start_commands := self._fast_path()) and start_commands():
                 await asyncio.sleep(0)
             previous_size_bytes = len(buffer)
             words = self._decoder.take_command(buffer, limits)
@@ -133,58 +125,30 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 if self._pending_replies:
                     await self._send_pending_replies()
                 if not await (
-                    self._wait_for_bytes(size_bytes + 1)
-                    if size_bytes
-                    else self._handle_input_until_stuck(self._start_commands_at_once)
+                    self._handle_input_until_stuck(start_commands)
+                    if not size_bytes and (start_commands := self._fast_path())
+                    else self._wait_for_bytes(size_bytes + 1)
                 ):
                     raise HangUp
             finally:
                 self.held_memory.release(held_bytes)
 
-    def _start_commands_at_once(self) -> bool:
-        """Start the buffered commands through their synchronous fast path, `try_start`, while that works.
+    def _fast_path(self) -> Callable[[], bool] | None:
+        """Return the function that starts buffered XADDs, or None if the connection's state forbids that.
 
-        This stops at the first command that has no fast path or would have to wait. Return True if it has
-        stopped only to let the event loop run other tasks.
+        Only the connection's task changes that state, so the result holds while the task waits for input.
         """
-        session = self._session
         if (
-            session is None
+            self._session is None
             or self._pending_replies
             or self.subscription_count
+            or self._close_reason is not None
             or not self._decoder.is_between_commands
             or self.get_or_create_state(MultiCommandQueue).is_open
         ):
-            return False
-        buffer = self._stream.buffer
-        reply_slots = self._reserved_replies.places
-        bytes_since_yield = 0
-        while (
-            buffer
-            and bytes_since_yield < WORK_PER_TURN
-            and (words_and_size := resp.peek_small_command(buffer))
-        ):
-            words, size_bytes = words_and_size
-            command = table.FAST_PATH_COMMANDS.get(words[0])
-            if (
-                command is None
-                or command.try_start is None
-                or len(words) < -command.arity
-                or (reply_slots and command.pipeline_group != self._current_pipeline_group)
-                or len(reply_slots) >= PENDING_REPLIES_MAX
-                or self._close_reason is not None
-                or not session.flow.may_publish
-            ):
-                break
-            try:
-                if not command.try_start(self, words[1:]):
-                    break
-            except (RedisError, StreamlogError) as error:
-                self.reserve_reply()(RedisError.from_error(error))
-            self._current_pipeline_group = command.pipeline_group
-            del buffer[:size_bytes]
-            bytes_since_yield += size_bytes + COMMAND_COST_BYTES
-        return bytes_since_yield >= WORK_PER_TURN
+            return None
+        self._current_pipeline_group = table.COMMANDS["xadd"].pipeline_group
+        return partial(self._fast_xadd.start_commands, self._session, self._stream.buffer)
 
     async def _yield_to_event_loop_if_due(self) -> None:
         self._work_since_yield += COMMAND_COST_BYTES
@@ -201,9 +165,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 await self.log_in()
             if self.subscription_count and self.resp_version == 2:
                 table.check_allowed_for_subscriber(name)
-            if (
-                multi_queue := self.get_or_create_state(MultiCommandQueue)
-            ).is_open and name not in NEVER_QUEUED_COMMANDS:
+            multi_queue = self.get_or_create_state(MultiCommandQueue)
+            if multi_queue.is_open and name not in NEVER_QUEUED_COMMANDS:
                 self._send_reply(multi_queue.add(name, arguments))
                 return
         except (RedisError, StreamlogError) as error:
@@ -244,8 +207,8 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
 
     async def _send_pending_replies(self) -> None:
         """Wait for the pipelined commands to finish, and send their replies in order."""
-        if self._reserved_replies.places:
-            await self._reserved_replies.wait_until_sent()
+        if self._fast_xadd.unanswered:
+            await self._fast_xadd.wait_until_answered()
         pending_replies = self._pending_replies
         self._pending_replies = []
         self._pipelined_argument_bytes = 0
@@ -260,10 +223,6 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
                 reply = RedisError.from_error(error)
             if self._close_reason is not None:  # A closed channel does not report refusals.
                 raise HangUp
-            self._send_reply(reply)
-
-    def _send_reserved_reply(self, reply: Reply) -> None:
-        if self._close_reason is None:
             self._send_reply(reply)
 
     def _send_reply(self, reply: Reply) -> None:
@@ -291,9 +250,6 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
         if create not in self._states:
             self._states[create] = create(self)
         return cast(StateT, self._states[create])
-
-    def reserve_reply(self) -> Callable[[Reply], None]:
-        return self._reserved_replies.reserve()
 
     @asynccontextmanager
     async def blocking(self, timeout_s: float) -> AsyncIterator[None]:
@@ -440,7 +396,7 @@ class RedisConnection(BaseMessagingConnection[RedisError]):
     # The base class calls these methods.
 
     def _release_protocol_state(self) -> None:
-        self._reserved_replies.close()
+        self._fast_xadd.close()
         self._release_session_state()
 
     def _to_protocol_error(self, error: StreamlogError) -> RedisError:

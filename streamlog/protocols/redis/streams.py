@@ -16,6 +16,7 @@ from streamlog.messaging.session import (
     LAST_ID,
     STREAMS_MAX,
     EntryId,
+    PendingAddition,
     StreamCursor,
     StreamEntry,
     StreamReplyReader,
@@ -155,15 +156,13 @@ def _parse_non_negative(option: str, word: bytes) -> int:
     return amount
 
 
-def _parse_xadd(words: list[bytes]) -> tuple[StreamTrim | None, bool, list[bytes]]:
+def parse_xadd(words: list[bytes]) -> tuple[StreamTrim | None, bool, list[bytes]]:
     """Parse XADD's arguments into three values. Raises RedisError.
 
     They are the MAXLEN or MINID limit (or None), whether a missing stream may be created, and the
     entry's alternating field names and values.
     """
-    trim, may_create, id_and_fields = (
-        (None, True, words[1:]) if words[1] == b"*" else _parse_trim_options(words)
-    )
+    trim, may_create, id_and_fields = _parse_trim_options(words)
     if id_and_fields and id_and_fields[0] != b"*":
         parse_id(id_and_fields[0].removesuffix(b"-*"))
         raise RedisError(
@@ -174,29 +173,17 @@ def _parse_xadd(words: list[bytes]) -> tuple[StreamTrim | None, bool, list[bytes
     return trim, may_create, id_and_fields[1:]
 
 
-def _xadd_reply(result: EntryId | StreamlogError, *, may_create: bool) -> Reply:
-    if not isinstance(result, StreamlogError):
+def xadd_reply(addition: PendingAddition) -> Reply:
+    """Return the reply to an XADD whose entry has been stored or refused."""
+    assert addition.result is not None
+    if not isinstance(result := addition.result, StreamlogError):
         return bytes(result)
-    is_absent = result.reason is Reason.UNKNOWN_TOPIC and not may_create
+    is_absent = result.reason is Reason.UNKNOWN_TOPIC and addition.create is None
     return None if is_absent else RedisError.from_error(result)
 
 
-def _try_start_xadd(client: RedisCommandContext, words: list[bytes]) -> bool:
-    trim, may_create, fields = _parse_xadd(words)
-    streams = client.session.streams
-    if (
-        prepared_entry := streams.try_prepare(words[0], fields, trim, may_create=may_create)
-    ) is None:
-        return False
-    send_reply = client.reserve_reply()
-    streams.store(
-        prepared_entry, lambda result: send_reply(_xadd_reply(result, may_create=may_create))
-    )
-    return True
-
-
 async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> DeferredReply | None:
-    trim, may_create, fields = _parse_xadd(words)
+    trim, may_create, fields = parse_xadd(words)
     if (stream := await find_stream(client, words[0], "send to")) is None and not may_create:
         return None
     pending_add = await client.session.streams.add(
@@ -204,7 +191,7 @@ async def _handle_xadd(client: RedisCommandContext, words: list[bytes]) -> Defer
     )
 
     async def result() -> Reply:
-        return _xadd_reply(await pending_add, may_create=may_create)
+        return xadd_reply(await pending_add)
 
     return DeferredReply(result)
 
@@ -367,7 +354,6 @@ COMMANDS: Final = {
         is_transactional=True,
         flags="write",
         key_positions=_SINGLE_KEY_POSITIONS,
-        try_start=_try_start_xadd,
     ),
     "xtrim": RedisCommand(_handle_xtrim, -4, flags="write", key_positions=_SINGLE_KEY_POSITIONS),
     "xdel": RedisCommand(

@@ -17,16 +17,6 @@ COMMANDS: Final[dict[str, RedisCommand]] = {
     **server.COMMANDS,
     **streams.COMMANDS,
 }
-FAST_PATH_COMMANDS: Final = {
-    spelling.encode(): command
-    for name, command in COMMANDS.items()
-    if command.try_start
-    for spelling in (name, name.upper())
-}
-"""The Redis commands that have the synchronous fast path `try_start`, by lower- and upper-case name.
-
-Each of them takes a variable number of arguments.
-"""
 _COMMANDS_WITH_SUBCOMMANDS: Final = {name.partition("|")[0] for name in COMMANDS if "|" in name}
 
 

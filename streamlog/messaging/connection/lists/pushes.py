@@ -14,8 +14,12 @@ from typing import NamedTuple
 
 from streamlog.messaging.connection.flow import FlowControl
 from streamlog.messaging.connection.lists.queues import ListEnd, ListQueues
-from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
-from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, Refusals
+from streamlog.messaging.transport.writers import (
+    BATCH_BYTES,
+    BATCH_RECORDS,
+    MESSAGE_OVERHEAD_BYTES,
+    Refusals,
+)
 from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError

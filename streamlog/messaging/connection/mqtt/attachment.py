@@ -16,9 +16,9 @@ from streamlog.messaging.connection.flow import FlowControl
 from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.hub.mailboxes import GUEST_PACKET_IDS
 from streamlog.messaging.hub.sessions import NEVER_EXPIRES
-from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.transport.hub_client import HubClient, NotificationReceiver, ResultCallback
 from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
+from streamlog.messaging.transport.writers import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.messaging.waiting import retrying
@@ -226,7 +226,4 @@ class HubAttachment:
         Pass a negative number once the hub has answered.
         """
         self.unanswered_bytes += size_bytes
-        self._flow.add_unstored_bytes(size_bytes)
-        self._core.destinations.unstored_bytes.take(self.user, size_bytes)
-        if size_bytes < 0:
-            self._core.destinations.changes.notify_soon()
+        self._flow.hold_unstored_bytes(size_bytes)

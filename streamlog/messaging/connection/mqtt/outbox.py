@@ -17,9 +17,8 @@ from typing import Final
 from streamlog.messaging.connection.mqtt.attachment import HubAttachment
 from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
-from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.transport.hub_directory import hub_of_destination
-from streamlog.messaging.transport.writers import Refusals
+from streamlog.messaging.transport.writers import MESSAGE_OVERHEAD_BYTES, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import RETAINED, CatalogBinding

@@ -8,8 +8,8 @@ from streamlog.messaging.connection.transaction_parts import CommitPart
 from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.transport.stream import TopicStream
 from streamlog.messaging.transport.stream_writer import (
-    AddResult,
     PendingAddition,
+    finish_additions,
     timestamped_records,
     trim_and_get_entry_ids,
 )
@@ -28,8 +28,8 @@ class StreamCommitPart(CommitPart):
         self._core = core
         self._stream = stream
         self.additions = list[PendingAddition]()
-        self.results: list[asyncio.Future[AddResult]] = []
-        """One future for each entry in `additions`, which gets the entry's id or an error."""
+        self.results: list[asyncio.Future[PendingAddition]] = []
+        """One future for each entry in `additions`, which completes when the entry has its result."""
         self._append_responses: list[AppendResponse] = []
 
     @property
@@ -37,7 +37,7 @@ class StreamCommitPart(CommitPart):
         return len(split_into_batches(self.additions)) == 1
 
     async def store_without_transaction(self) -> None:
-        self._core.destinations.stream_writer(self._stream).add(*self.additions)
+        self._core.destinations.stream_writer(self._stream).add_together(self.additions)
         await asyncio.wait(self.results)
 
     async def store_in_transaction(self, writer: Writer) -> bool:
@@ -55,7 +55,6 @@ class StreamCommitPart(CommitPart):
         for (_, batch), append_result in zip(
             split_into_batches(self.additions), self._append_responses, strict=True
         ):
-            for addition, result in zip(
-                batch, await trim_and_get_entry_ids(self._stream, batch, append_result), strict=True
-            ):
-                addition.done(result)
+            finish_additions(
+                batch, await trim_and_get_entry_ids(self._stream, batch, append_result)
+            )

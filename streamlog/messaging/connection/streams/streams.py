@@ -20,10 +20,10 @@ from streamlog.messaging.connection.transaction import CommitBundle
 from streamlog.messaging.core import MessagingCore
 from streamlog.messaging.guard import AccessGuard
 from streamlog.messaging.hosts.storage import NEW_TOPIC_TIMEOUT_MS
-from streamlog.messaging.transport.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.transport.stream import StreamTrim, TopicStream
 from streamlog.messaging.transport.stream_entries import FIELDS_MAX, fields_to_record
-from streamlog.messaging.transport.stream_writer import AddResult, PendingAddition
+from streamlog.messaging.transport.stream_writer import PendingAddition
+from streamlog.messaging.transport.writers import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import QuotaKind
 from streamlog.model.errors import Reason, StreamlogError
@@ -43,14 +43,14 @@ WRITABLE_STREAMS_MAX: Final = 100
 """The most streams for which a session remembers that it may add entries."""
 
 
-class CheckedEntry(NamedTuple):
-    """An entry of an XADD that has passed all checks, and may be stored in its stream."""
+class _WritableStream(NamedTuple):
+    """An existing stream to which a user may add entries."""
 
     stream: TopicStream
-    record: Record
-    trim: StreamTrim | None
-    create: Callable[[], Awaitable[object]] | None
-    """A function that creates the stream again if it has been deleted meanwhile."""
+    create: Callable[[], Awaitable[object]]
+    """A function that creates the stream again if it is deleted."""
+    plain_bytes_max: int
+    """The size up to which an entry with only the field `value` needs no further check, or else -1."""
 
 
 class RedisStreams:
@@ -64,7 +64,7 @@ class RedisStreams:
         self._guard = guard
         self._flow = flow
         self._audited_topic_ids: set[int] = set()
-        self._writable_streams: dict[bytes, TopicStream] = {}
+        self._writable_streams: dict[bytes, _WritableStream] = {}
         """A cache, by key, of existing streams to which the user may add entries.
 
         It is valid only while the cluster's metadata is at the offset `_cache_metadata_offset`.
@@ -203,8 +203,8 @@ class RedisStreams:
         *,
         may_create: bool,
         bundle: CommitBundle | None = None,
-    ) -> asyncio.Future[AddResult]:
-        """Validate the entry of an XADD and start appending it. Return a future for its id, or an error.
+    ) -> asyncio.Future[PendingAddition]:
+        """Validate the entry of an XADD and start appending it. The future has the entry with its result.
 
         `stream` is the result of `find` with the verb "send to". If that is None, the stream is created.
         `may_create` says whether the stream is also created again if it is deleted before the entry is
@@ -225,75 +225,75 @@ class RedisStreams:
             self._check_and_audit_trim(stream, trim)
         if not self._flow.may_publish:
             await self._flow.wait_until_may_publish()
-        result_future: asyncio.Future[AddResult] = asyncio.get_running_loop().create_future()
-        recreate_stream = partial(self.create, key) if may_create else None
+        result_future: asyncio.Future[PendingAddition] = asyncio.get_running_loop().create_future()
 
-        def done(result: AddResult) -> None:
+        def on_result() -> None:
             with suppress(asyncio.InvalidStateError):  # The connection has ended.
-                result_future.set_result(result)
+                result_future.set_result(addition)
 
+        recreate_stream = partial(self.create, key) if may_create else None
+        addition = PendingAddition(record, record.ByteSize(), trim, recreate_stream, on_result)
         if bundle:
-            size_bytes = record.ByteSize()
             part = bundle.get_or_add_part(partial(StreamCommitPart, core, stream), topic.topic_id)
-            part.additions.append(PendingAddition(record, size_bytes, trim, recreate_stream, done))
+            part.additions.append(addition)
             part.results.append(result_future)
-            bundle.charge(size_bytes)
+            bundle.charge(addition.size_bytes)
         else:
-            self.store(CheckedEntry(stream, record, trim, recreate_stream), done)
+            self._store(stream, addition)
         return result_future
 
-    def try_prepare(
-        self, key: bytes, fields: Sequence[bytes], trim: StreamTrim | None, *, may_create: bool
-    ) -> CheckedEntry | None:
-        """Validate the entry of an XADD without waiting, and return it ready for `store`.
+    def try_add(
+        self,
+        key: bytes,
+        fields: Sequence[bytes],
+        trim: StreamTrim | None,
+        may_create: bool,
+        on_result: Callable[[], None],
+    ) -> PendingAddition | None:
+        """Validate the entry of an XADD and start appending it, without waiting. Raises StreamlogError.
 
         The checks are those of `find` and `add`. Return None if they would have to wait, because this node
-        does not know the stream or because the topic validates schemas.
+        does not know the stream or because the topic validates schemas. `FlowControl.may_publish` must
+        have been true since the entry arrived.
         """
-        view = self._core.view
-        if self._cache_metadata_offset != view.metadata_offset:
-            self._cache_metadata_offset = view.metadata_offset
+        if self._cache_metadata_offset != (metadata_offset := self._core.view.metadata_offset):
+            self._cache_metadata_offset = metadata_offset
             self._writable_streams.clear()
-        if (stream := self._writable_streams.get(key)) is None:
-            self.check_permission("send to", key)
-            topic = view.topic(stream_topic_name(self._vhost, key))
-            if topic is None or topic.config.validates_schemas:
-                return None
-            stream = self._as_stream(topic)
-            writable_config(topic)
-            if len(self._writable_streams) >= WRITABLE_STREAMS_MAX:
-                self._writable_streams.clear()
-            self._writable_streams[key] = stream
-        record = _checked_record(stream.topic.name, stream.topic.config, fields)
+        if (writable := self._writable_streams.get(key) or self._find_writable(key)) is None:
+            return None
+        stream, recreate_stream, plain_bytes_max = writable
+        if len(fields) == 2 and fields[0] == b"value" and len(fields[1]) <= plain_bytes_max:
+            record = Record(value=fields[1])
+        else:
+            record = _checked_record(stream.topic.name, stream.topic.config, fields)
         if trim is not None:
             self.check_permission("delete", key)
             self._check_and_audit_trim(stream, trim)
-        return CheckedEntry(stream, record, trim, partial(self.create, key) if may_create else None)
-
-    def store(self, entry: CheckedEntry, on_done: Callable[[AddResult], None]) -> None:
-        """Start appending an entry to its stream, and later call `on_done` with its id or an error.
-
-        Call this only if `FlowControl.may_publish` was true at some time after the entry arrived.
-        """
-        stream, record, trim, recreate_stream = entry
-        flow = self._flow
-        user = self._guard.user
-        destinations = self._core.destinations
-        size_bytes = record.ByteSize()
-        held_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES
-
-        def done(result: AddResult) -> None:
-            flow.add_unstored_bytes(-held_bytes)
-            destinations.unstored_bytes.release(user, held_bytes)
-            destinations.changes.notify_soon()
-            on_done(result)
-
-        self._guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
-        flow.add_unstored_bytes(held_bytes)
-        destinations.unstored_bytes.take(user, held_bytes)
-        destinations.stream_writer(stream).add(
-            PendingAddition(record, size_bytes, trim, recreate_stream, done)
+        addition = PendingAddition(
+            record, record.ByteSize(), trim, recreate_stream if may_create else None, on_result
         )
+        self._store(stream, addition)
+        return addition
+
+    def _find_writable(self, key: bytes) -> _WritableStream | None:
+        self.check_permission("send to", key)
+        topic = self._core.view.topic(stream_topic_name(self._vhost, key))
+        if topic is None or topic.config.validates_schemas:
+            return None
+        stream = self._as_stream(topic)
+        config = writable_config(topic)
+        if len(self._writable_streams) >= WRITABLE_STREAMS_MAX:
+            self._writable_streams.clear()
+        plain_bytes_max = -1 if config.is_compacted else config.max_batch_bytes // 2
+        writable = _WritableStream(stream, partial(self.create, key), plain_bytes_max)
+        return self._writable_streams.setdefault(key, writable)
+
+    def _store(self, stream: TopicStream, addition: PendingAddition) -> None:
+        if self._guard.user:
+            self._guard.charge_quota(QuotaKind.PRODUCE, addition.size_bytes)
+        addition.release = hold = self._flow.hold_unstored_bytes
+        hold(addition.size_bytes + MESSAGE_OVERHEAD_BYTES)
+        self._core.destinations.stream_writer(stream).add(addition)
 
     def _check_and_audit_trim(self, stream: TopicStream, trim: StreamTrim) -> None:
         stream.check_trim(trim)

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from streamlog.messaging.connection.streams.streams import RedisStreams
 from streamlog.model.access.entries import Quota
-from streamlog.protocols.redis import connection, resp
+from streamlog.protocols.redis import connection, fast_xadd, resp
 from streamlog.queues.topic_access import TopicAccess
 from tests.support.simulated.closed_world import acl
 from tests.support.simulated.redis_world import CLOSED, command
@@ -113,6 +113,7 @@ def test_a_quota_slows_single_entries_down(world):
 def test_few_replies_wait_for_a_stream_that_does_not_answer(world, monkeypatch):
     client = connect(world)
     monkeypatch.setattr(connection, "PENDING_REPLIES_MAX", 5)
+    monkeypatch.setattr(fast_xadd, "UNANSWERED_MAX", 5)
     may_append = hold_appends(world, monkeypatch, "a")
     client.write(command("XADD a * n 1"), *[command("XADD b * n 1")] * 30).take(0.1)
     assert world.redis().ask("XLEN b") <= 1 + 2 * 5
@@ -122,7 +123,7 @@ def test_few_replies_wait_for_a_stream_that_does_not_answer(world, monkeypatch):
 
 def test_a_defect_ends_only_its_connection(world, monkeypatch):
     client = connect(world)
-    monkeypatch.setattr(RedisStreams, "try_prepare", lambda *_, **__: 1 / 0)
+    monkeypatch.setattr(RedisStreams, "try_add", lambda *_, **__: 1 / 0)
     assert client.pipeline("XADD a * n 1", "PING")[1] == CLOSED
     assert world.redis().ask("XLEN a") == 1
 

@@ -1,7 +1,7 @@
 """This module counts the Python calls that three simulated nodes make for one record or message.
 
 In the case `commits`, the unit is one offset commit, and for NATS it is a request with its reply. A
-transaction has one record.
+transaction has one record. A case whose name ends in `one-node` has a single node.
 
     python -m benchmarks.calls               # the counts, beside the recorded ones
     python -m benchmarks.calls kafka queue   # the counts of these cases, by function
@@ -41,8 +41,8 @@ from jepsen_like.sim.ports.scheduler import silence
 from jepsen_like.sim.simulation import Simulation
 from replication.ports import ClientStream
 from streamlog.client import Admin, Consumer, Producer, Queue, compiled
-from streamlog.extensions import compiled_frames
-from streamlog.model.settings.address import AMQP, NATS, REDIS, ListenerConfig, host_of
+from streamlog.extensions import compiled_frames, compiled_wire
+from streamlog.model.settings.address import AMQP, MQTT, NATS, REDIS, ListenerConfig, host_of
 from streamlog.node.node import build_node
 from streamlog.protocols.amqp.content import encode_content_frames
 from streamlog.protocols.amqp.methods import FRAME_BYTES_MAX, PROTOCOL_HEADER, encode_method_frame
@@ -52,6 +52,7 @@ from streamlog.protocols.kafka.messages.produce import (
     ProduceRequest,
     TopicProduceData,
 )
+from streamlog.protocols.mqtt import packets as mqtt
 from streamlog.protocols.redis import resp
 
 ROOT: Final = Path(__file__).resolve().parents[1]
@@ -94,6 +95,7 @@ OPTIONS: Final = replace(
     snapshot_bytes=16 << 20,
     scrub_ms=0,
 )
+ONE_NODE: Final = replace(OPTIONS, nodes=1, controllers=1, replication_factor=1)
 
 Case = Callable[[Simulation, Client], AsyncIterator[int]]
 """A case yields when it has warmed up, and then yields the number of records that it handled."""
@@ -289,6 +291,41 @@ async def _nats(simulation: Simulation, client: Client, *, is_local: bool) -> As
         yield len(numbers)
 
 
+async def _mqtt(
+    simulation: Simulation, client: Client, *, qos: int, at_once: int
+) -> AsyncIterator[int]:
+    """A publisher sends messages to a subscriber with a clean session, on the next node if there is one."""
+    nodes = list(simulation.cluster.nodes.values())
+    publisher, subscriber = (_connect(client, node, "MQTT") for node in (nodes[0], nodes[-1]))
+    for stream, name in (publisher, b"p"), (subscriber, b"s"):
+        await stream.send(mqtt.encode_packet(mqtt.CONNECT, b"\0\4MQTT\4\2\0\0\0\1" + name))
+        await _expect(stream, b"\x20\2\0\0", 1)
+    await subscriber.send(mqtt.encode_packet(mqtt.SUBSCRIBE, b"\0\1\0\5topic" + bytes([qos])))
+    await _expect(subscriber, b"\x90\3\0\1", 1)
+    await asyncio.sleep(1)
+    packet_ids = [number.to_bytes(2) * qos for number in range(1, at_once + 1)]
+    burst = b"".join(
+        bytes([mqtt.PUBLISH << 4 | qos << 1]) + mqtt.with_size_prefix(b"\0\5topic" + each + VALUE)
+        for each in packet_ids
+    )
+    for rounds in 4, 12:
+        for _ in range(rounds):
+            await publisher.send(burst)
+            received = bytearray()
+            while len(received) < len(burst):
+                received += await subscriber.receive() or b""
+            if qos:
+                await subscriber.send(
+                    b"".join(
+                        b"\x40\2" + received[start + 7 : start + 9]
+                        for _, start, _ in mqtt.iter_complete_packets(received)
+                    )
+                )
+                await _expect(publisher, b"\x40\2", at_once)
+            await asyncio.sleep(PAUSE_S)
+        yield rounds * at_once
+
+
 CASES: Final[dict[str, Case]] = {
     "native": _native,
     "kafka": partial(_kafka, producers=1),
@@ -303,6 +340,10 @@ CASES: Final[dict[str, Case]] = {
     "redis-crowd": partial(_redis, per_node=17),
     "nats": partial(_nats, is_local=False),
     "nats-local": partial(_nats, is_local=True),
+    "mqtt": partial(_mqtt, qos=1, at_once=1),
+    "mqtt-busy": partial(_mqtt, qos=1, at_once=50),
+    "mqtt-busy-qos-0": partial(_mqtt, qos=0, at_once=50),
+    "mqtt-one-node": partial(_mqtt, qos=1, at_once=1),
 }
 
 
@@ -312,8 +353,9 @@ def count_calls(case: str) -> dict[str, float]:
         silence(),
         patch.object(compiled, "codec", None),
         patch.object(compiled_frames, "codec", None),
+        patch.object(compiled_wire, "codec", None),
     ):
-        simulation = Simulation(OPTIONS, build_node)
+        simulation = Simulation(ONE_NODE if case.endswith("one-node") else OPTIONS, build_node)
         try:
             return _count(simulation, CASES[case], case.partition("-")[0])
         finally:
@@ -327,7 +369,7 @@ def _count(simulation: Simulation, case: Case, protocol: str) -> dict[str, float
     simulation.fabric.conditions.delay_ms = HOP_MS, HOP_MS
     for node in simulation.cluster.nodes.values():
         node.disk.latency = DiskLatency(sync_ms=(FSYNC_MS, FSYNC_MS))
-        if protocol in (AMQP, NATS, REDIS):
+        if protocol in (AMQP, MQTT, NATS, REDIS):
             address = f"{host_of(node.address)}:5672"
             node.config = replace(
                 node.config, listeners=(ListenerConfig(protocol, protocol, address, address),)

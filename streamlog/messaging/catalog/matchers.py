@@ -99,22 +99,20 @@ class TopicMatcher:
 
     def match(self, key: str, headers: Table) -> Iterable[CatalogBinding]:
         reached_nodes: dict[TopicMatcher, None] = {}
-        _add_reached_node(self, reached_nodes)
-        for word in _split_key(key):
-            previous_nodes = reached_nodes
+        next_nodes: list[TopicMatcher | None] = [self]
+        for word in (*_split_key(key), None):
             reached_nodes = {}
-            for node in previous_nodes:
-                _add_reached_node(node if node.repeats else None, reached_nodes)
-                _add_reached_node(node.children.get(word), reached_nodes)
-                _add_reached_node(node.children.get("*"), reached_nodes)
+            for node in next_nodes:
+                while node is not None and node not in reached_nodes:
+                    reached_nodes[node] = None
+                    node = node.children.get("#")
+            if word is None or not reached_nodes:
+                break
+            next_nodes = []
+            for node in reached_nodes:
+                children = node.children
+                next_nodes += node if node.repeats else None, children.get(word), children.get("*")
         return [binding for node in reached_nodes for binding in node.bindings]
-
-
-def _add_reached_node(node: TopicMatcher | None, reached_nodes: dict[TopicMatcher, None]) -> None:
-    """Add a trie node to the set `reached_nodes`, together with the `#` nodes that directly follow it."""
-    while node is not None and node not in reached_nodes:
-        reached_nodes[node] = None
-        node = node.children.get("#")  # A # also matches zero words.
 
 
 def _split_key(key: str) -> list[str]:

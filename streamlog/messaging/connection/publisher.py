@@ -18,6 +18,7 @@ from streamlog.messaging.connection.definitions import VirtualHostOperations
 from streamlog.messaging.connection.flow import FlowControl
 from streamlog.messaging.connection.mqtt.outbox import PublishOutbox
 from streamlog.messaging.guard import check_destination
+from streamlog.messaging.transport.decoded_message import DecodedMessage
 from streamlog.messaging.transport.destinations import destination_key
 from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, AtomicBatch, Refusals
 from streamlog.model.access.rules import QuotaKind
@@ -32,6 +33,8 @@ ROUTED_COPIES_PER_YIELD: Final = 100
 
 A message has one copy for each destination. The limit is approximate.
 """
+RECORD_OVERHEAD_BYTES: Final = 60
+"""About how much larger a live message would be as a record, which is what quotas count."""
 CACHED_ENVELOPE_BYTES_MAX: Final = 1 << 10
 """The largest envelope that stays cached beyond one turn of the event loop, as no budget counts it."""
 
@@ -70,7 +73,7 @@ class ChannelPublisher:
         self.confirm = confirm
         self._flow = flow
         self._loop = asyncio.get_running_loop()
-        self.published_count = self._unstored_batch_count = self._last_body_bytes = 0
+        self.published_count = self.unstored_batch_count = self._last_body_bytes = 0
         self.outbox: PublishOutbox | None = None
         """The outbox for messages to MQTT subscribers, if the publisher is itself an MQTT connection."""
         self.reply_queue = ""
@@ -88,6 +91,63 @@ class ChannelPublisher:
         `FlowControl.may_publish` must have been true since the message arrived. The message is confirmed
         only after this call has returned, even if it has no destination.
         """
+        destinations = self.destinations_of(message)
+        batch = self._open_batch
+        if (
+            batch is None
+            or batch.destinations != destinations
+            or batch.size_bytes >= BATCH_BYTES
+            or len(batch.records) >= BATCH_RECORDS
+        ):
+            if batch is None:
+                self._loop.call_soon(self.send_now)
+            else:
+                self._send_batch(batch)
+            batch = self._open_batch = _PublishBatch(self.published_count + 1, destinations)
+            self.unstored_batch_count += 1
+        batch.records.append(record := self._prepared_envelope.serialize_record(body))
+        batch.size_bytes += len(record)
+        self._last_body_bytes = len(body)
+        self.published_count += 1
+        return bool(destinations)
+
+    def try_deliver_live(self, message: Envelope, body: bytes, size_bytes: int) -> bool:
+        """Give a message to its subscribers at once, if they are all Redis or NATS subscribers on this node.
+
+        Return whether any of them has taken it. Otherwise nothing has happened, and the caller must
+        `publish` the message. The message is not confirmed, because it is never stored. It must have
+        no expiry, delay or retain flag, and `size_bytes` is its size on the wire. Raises StreamlogError.
+        """
+        core = self._core
+        topology = core.mirror.topology
+        vhost = self._session.vhost
+        if (
+            self.unstored_batch_count
+            or message.exchange != names.TOPIC_EXCHANGE
+            or (message.headers and not message.headers.keys().isdisjoint(("CC", "BCC")))
+            or not (routes := topology.live_routes(vhost, message.routing_key))
+            or (
+                (matcher := topology.matchers.get((vhost, names.TOPIC_EXCHANGE))) is not None
+                and matcher.match(message.routing_key, {})
+            )
+        ):
+            return False
+        guard = self._session.guard
+        size_bytes += RECORD_OVERHEAD_BYTES
+        if guard.user:
+            guard.check_key("send to", message.routing_key)
+        if not core.relay.try_offer(routes, DecodedMessage(message, body, size_bytes, core.clock)):
+            return False
+        core.destinations.counters["published"] += 1
+        if guard.user:
+            guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
+        return True
+
+    def destinations_of(self, message: Envelope) -> list[CatalogBinding]:
+        """Check and route the next message to publish, and return its destinations. Raises StreamlogError.
+
+        The result is cached for further messages with the same envelope, so the caller must not change it.
+        """
         routing_inputs = (
             self._core.mirror.version,
             self._core.view.policy.identity_for_caches,
@@ -100,26 +160,7 @@ class ChannelPublisher:
             )
             self._last_envelope = message
             self._routing_inputs = routing_inputs
-        batch = self._open_batch
-        if (
-            batch is None
-            or batch.destinations != self._last_destinations
-            or batch.size_bytes >= BATCH_BYTES
-            or len(batch.records) >= BATCH_RECORDS
-        ):
-            if batch is None:
-                self._loop.call_soon(self.send_now)
-            else:
-                self._send_batch(batch)
-            batch = self._open_batch = _PublishBatch(
-                self.published_count + 1, self._last_destinations
-            )
-            self._unstored_batch_count += 1
-        batch.records.append(record := self._prepared_envelope.serialize_record(body))
-        batch.size_bytes += len(record)
-        self._last_body_bytes = len(body)
-        self.published_count += 1
-        return bool(self._last_destinations)
+        return self._last_destinations
 
     async def publish_repeated(self, message: Envelope, body: bytes) -> bool:
         """Publish a message that a client is sending again because a destination refused it before.
@@ -152,7 +193,7 @@ class ChannelPublisher:
             if refusals := await pending_store:
                 raise refusals[0]
         self.published_count = self.published_count + 1
-        self._unstored_batch_count = self._unstored_batch_count + 1
+        self.unstored_batch_count = self.unstored_batch_count + 1
         self._open_batch = _PublishBatch(
             self.published_count,
             [route for route in routes if route not in refusing_routes],
@@ -191,7 +232,7 @@ class ChannelPublisher:
         destinations.counters.update(published=len(messages), unroutable=unroutable_count)
         guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
         self.published_count = self.published_count + 1
-        self._unstored_batch_count = self._unstored_batch_count + 1
+        self.unstored_batch_count = self.unstored_batch_count + 1
         batch = _PublishBatch(
             self.published_count, [], [b""], unanswered=len(batches_by_destination) + 1
         )
@@ -207,7 +248,7 @@ class ChannelPublisher:
 
     async def wait_until_stored(self) -> None:
         """Wait until all messages so far are confirmed or refused."""
-        await self._core.destinations.changes.wait_until(lambda: not self._unstored_batch_count)
+        await self._core.destinations.changes.wait_until(lambda: not self.unstored_batch_count)
 
     def check(self, message: Envelope) -> None:
         """Raise the StreamlogError that `publish` would raise, without sending anything."""
@@ -328,7 +369,7 @@ class ChannelPublisher:
         batch.unanswered -= 1
         if batch.unanswered:
             return
-        self._unstored_batch_count -= 1
+        self.unstored_batch_count -= 1
         self._flow.add_unstored_bytes(-batch.size_bytes)
         first_publish_number = batch.first_number
         for error, indexes in groupby(range(len(batch.records)), batch.refusals.get):

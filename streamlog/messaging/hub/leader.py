@@ -119,6 +119,19 @@ class Hub:
         self.is_user_metadata_current = False
         """Whether the node's metadata about users has caught up since this hub started."""
 
+    @property
+    def cannot_be_deposed(self) -> bool:
+        """Whether this hub is certain to lead without asking anybody, because its log has no other voter."""
+        group = self._replica.group
+        membership = group.membership
+        return (
+            len(membership.voters) == 1
+            and not membership.old_voters
+            and group.membership_committed
+            and group.is_established_leader
+            and group.term == self._term
+        )
+
     async def run_in_round(self, work: HubWork[ResultT], *, confirms: bool = False) -> ResultT:
         """Run the generator `work` as part of the hub's next commit, and then return its result.
 
@@ -159,6 +172,8 @@ class Hub:
             send_queue.generation = request.generation
             await self.run_in_round(self.state.resend_in_flight(send_queue))
             return pb.ListenResponse(begins_again=True)
+        if request.generation == send_queue.generation:
+            send_queue.mark_dispatched()
         await self.changes.wait_until(lambda: send_queue.committed_count or self._has_ended, POLL_S)
         if request.generation < send_queue.generation:
             raise leader_unavailable_error("the node has given up on this call")
@@ -233,6 +248,7 @@ class Hub:
             await self._commit_until_done(change)
         for send_queue in state.send_queues.values():
             send_queue.mark_committed()
+        state.subscriptions.has_uncommitted_changes = False
         self._resolve_work_futures(results)
         while state.forwards.new_destinations:
             destination = state.forwards.new_destinations.pop()

@@ -389,7 +389,7 @@ class HubMailboxes:
         del session.waiting[delivery.number]
         session.in_flight[delivery] = is_repeated
         session.in_flight_bytes += delivery.message.size_bytes
-        self._send_queues[session.member].add(
+        session.last_notification = self._send_queues[session.member].add(
             None if delivery.is_released else delivery.message,
             connection=session.connection,
             copy=delivery.number,
@@ -405,7 +405,7 @@ class HubMailboxes:
             return
         if (send_queue := self._send_queues[session.member]).has_room:
             connection = session.connection
-            send_queue.add(
+            session.last_notification = send_queue.add(
                 delivery.message,
                 connection=connection,
                 retain=delivery.retain,

@@ -112,6 +112,8 @@ class HubSession(Mailbox):
     in_flight_bytes: int = 0
     last_packet_id: int | None = None
     """The last packet id that was assigned. It is None after a failover or a restore."""
+    last_notification: int = 0
+    """The number of the last delivery that was queued for the connection, in its node's `NodeSendQueue`."""
 
 
 @dataclass(slots=True, eq=False)

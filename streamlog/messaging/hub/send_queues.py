@@ -39,7 +39,14 @@ class NodeSendQueue:
         self.is_hub = sender.member in HUB_MEMBER_IDS
         self.sessions: dict[int, HubSession] = {}
         """The sessions by the numbers of their connections."""
-        self._notifications: deque[tuple[HubMessage | None, int, dict[str, Any]]] = deque()
+        self._notifications: deque[tuple[HubMessage | None, int, dict[str, Any], int]] = deque()
+        """Each notification's message, the size that is counted for it, its fields and its number."""
+        self._added_count = 0
+        self.dispatched_count = -1
+        """The node has passed the notifications up to this number to its connections.
+
+        It is -1 until the node is known to have handled those of the hub's former leaders too.
+        """
         self._size_bytes = 0
         self.committed_count = 0
         """How many of the first notifications are committed, and so may be sent."""
@@ -49,15 +56,24 @@ class NodeSendQueue:
         """Whether another QoS 0 message may be queued for the node."""
         return len(self._notifications) < NOTIFICATIONS_MAX and self._size_bytes < WAITING_BYTES_MAX
 
-    def add(self, message: HubMessage | None, **fields: Any) -> None:
-        """Queue a notification for the node. `fields` are those of the protobuf message `Notice`.
+    def add(self, message: HubMessage | None, **fields: Any) -> int:
+        """Queue a notification for the node, and return its number, which counts from 1.
 
-        A message that goes to many connections in a row counts only once against the size limit.
+        `fields` are those of the protobuf message `Notice`. A message that goes to many connections in
+        a row counts only once against the size limit.
         """
         is_counted = self._notifications and self._notifications[-1][0] is message
         size_bytes = 0 if message is None or is_counted else len(message.record)
-        self._notifications.append((message, size_bytes, fields))
+        self._added_count += 1
+        self._notifications.append((message, size_bytes, fields, self._added_count))
         self._size_bytes += size_bytes
+        return self._added_count
+
+    def mark_dispatched(self) -> None:
+        """Note that the node has handled all earlier responses, because it asks for the next one."""
+        self.dispatched_count = (
+            self._notifications[0][3] - 1 if self._notifications else self._added_count
+        )
 
     def mark_committed(self) -> None:
         """Allow the queued notifications to be sent, because the changes behind them are committed."""
@@ -68,7 +84,7 @@ class NodeSendQueue:
         self._notifications = deque(
             notification for notification in self._notifications if not notification[2].get("copy")
         )
-        self._size_bytes = sum([size for _, size, _ in self._notifications])
+        self._size_bytes = sum([size for _, size, _, _ in self._notifications])
         self.committed_count = 0
 
     def take_response(self) -> pb.ListenResponse:
@@ -77,7 +93,7 @@ class NodeSendQueue:
         remaining_bytes = RESPONSE_BYTES_MAX
         indexes_by_message: dict[HubMessage | None, int] = {None: 0}
         for _ in range(min(self.committed_count, RESPONSE_NOTIFICATIONS_MAX)):
-            message, size_bytes, fields = self._notifications[0]
+            message, size_bytes, fields, _ = self._notifications[0]
             if message and message not in indexes_by_message:
                 if remaining_bytes <= 0:
                     break

@@ -197,6 +197,8 @@ class HubState:
             self.register_row(session)
         session.member = send_queue.last_applied_batch.member
         session.connection = connection
+        session.last_notification = 0
+        self.subscriptions.unstored_delivery_cache.clear()  # The roles and the expiry may change.
         session.connected_at_ms = requested_at_ms
         session.roles = tuple(requested_session.roles)
         session.expiry_s = requested_session.expiry_s

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Iterable
-from typing import Any, Final, Literal, NamedTuple, Protocol
+from typing import Any, Final, Literal, NamedTuple, Protocol, cast
 
 from sortedcontainers import SortedDict
 
@@ -43,7 +43,11 @@ SUBSCRIPTIONS_MAX: Final = 200_000
 SESSION_SUBSCRIPTIONS_MAX: Final = 10_000
 SHARED_MEMBERS_MAX: Final = 1_000
 """The most members of a shared subscription, and the most shared subscriptions of a session."""
+UNSTORED_SUBSCRIPTIONS_MAX: Final = 250
+"""The most subscriptions that get a message directly. The hub serves more, without blocking the node."""
+CACHED_DELIVERIES_MAX: Final = 20_000
 _TIME_MS_MAX: Final = 1 << 62
+_NO_MESSAGE: Final = HubMessage(b"")
 
 
 class MailboxLimits(NamedTuple):
@@ -95,6 +99,15 @@ class HubSubscriptions:
         self.routes = HubRoutes(
             rows.hub, ChainMap[RouteKey, Any](self.by_route, self.retained_watches.by_route)
         )
+        self.unstored_delivery_cache: dict[tuple[object, ...], list[MailboxCopy]] = {}
+        """Recent results of `unstored_deliveries`. It is cleared when a subscription or a session's terms change."""
+        self._cached_delivery_count = 0
+        self.has_uncommitted_changes = False
+        """Whether a subscription was added, changed or deleted in the hub's current round."""
+
+    def _note_change(self) -> None:
+        self.unstored_delivery_cache.clear()
+        self.has_uncommitted_changes = True
 
     def register_row(self, row: HubSubscription | SharedSubscription) -> None:
         """Add a saved subscription or shared subscription to the in-memory indexes."""
@@ -123,6 +136,7 @@ class HubSubscriptions:
         session = new.session
         if not (existing_subscription := session.subscriptions.get((new.pattern, new.group))):
             self._check_may_add(new)
+        self._note_change()
         retained_messages: Iterable[HubRetainedMessage | None] = ()
         if not new.group and (
             retain_handling == 0 or (retain_handling == 1 and not existing_subscription)
@@ -221,6 +235,7 @@ class HubSubscriptions:
         """
         session = row.session
         route = (row.session.vhost, row.pattern)
+        self._note_change()
         del session.subscriptions[row.pattern, row.group]
         self.shares.release(session.user)
         self._rows.delete(row)
@@ -311,6 +326,39 @@ class HubSubscriptions:
         )
         self.mailboxes.check_room(deliveries)
 
+    def unstored_deliveries(
+        self, vhost: str, user: str, envelope: Envelope, policy_identity: object
+    ) -> list[MailboxCopy]:
+        """Return the deliveries that an MQTT client's message would get, if none of them needs storing.
+
+        Nothing is delivered, and the deliveries have no message. The list is empty if a shared subscription
+        matches, if a session that outlasts its connection would get QoS 1 or 2, if more than
+        UNSTORED_SUBSCRIPTIONS_MAX subscriptions match, or while subscriptions are changing.
+        """
+        if self.has_uncommitted_changes:
+            return []
+        properties = envelope.properties
+        cache = self.unstored_delivery_cache
+        key = (
+            envelope.routing_key,
+            properties["client_id"],
+            properties["qos"],
+            user,
+            vhost,
+            policy_identity,
+        )
+        if (deliveries := cache.get(key)) is None:
+            if not cache or self._cached_delivery_count > CACHED_DELIVERIES_MAX:
+                cache.clear()
+                self._cached_delivery_count = 0
+            deliveries = _result_within(
+                self._make_deliveries(vhost, user, envelope, _NO_MESSAGE),
+                UNSTORED_SUBSCRIPTIONS_MAX,
+            )
+            deliveries = cache[key] = deliveries if all(map(_needs_no_storage, deliveries)) else []
+            self._cached_delivery_count += 1 + len(deliveries)
+        return deliveries
+
     def _make_deliveries(
         self, vhost: str, user: str, envelope: Envelope, message: HubMessage
     ) -> HubWork[list[MailboxCopy]]:
@@ -367,6 +415,21 @@ class HubSubscriptions:
             for binding in bindings
             if binding.kind == SUBSCRIBERS and not _excludes_system_key(binding.key, key)
         ]
+
+
+def _result_within(work: HubWork[list[MailboxCopy]], steps_max: int) -> list[MailboxCopy]:
+    """Run work that changes nothing, and return its result, or an empty list if it needs more steps."""
+    try:
+        for _ in range(steps_max + 1):
+            next(work)
+    except StopIteration as finished:
+        return cast("list[MailboxCopy]", finished.value)
+    return []
+
+
+def _needs_no_storage(delivery: MailboxCopy) -> bool:
+    session = delivery.mailbox
+    return isinstance(session, HubSession) and not (delivery.qos and session.expiry_s)
 
 
 def _excludes_system_key(pattern: str, key: str) -> bool:

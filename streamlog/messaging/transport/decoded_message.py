@@ -5,8 +5,7 @@ from __future__ import annotations
 from typing import Any, Final
 
 from replication.ports import Clock
-from streamlog.messaging.v1.rows_pb2 import MessageRow
-from streamlog.model.messaging.envelope import decode_message
+from streamlog.model.messaging.envelope import Envelope, decode_message
 
 DELIVERY_OVERHEAD_BYTES: Final = 150
 DECODED_OVERHEAD_BYTES: Final = 1_000
@@ -18,16 +17,23 @@ class DecodedMessage:
 
     __slots__ = ("_clock", "_expires_at_ms", "body", "encoded", "envelope", "holders", "size_bytes")
 
-    def __init__(self, row: MessageRow, clock: Clock) -> None:
-        (self.envelope, self.body), self.size_bytes = (
-            decode_message(record := row.record),
-            len(record),
-        )
-        self._expires_at_ms = row.expires_at_ms
+    def __init__(
+        self, envelope: Envelope, body: bytes, size_bytes: int, clock: Clock, expires_at_ms: int = 0
+    ) -> None:
+        """Create a message whose serialized record has about `size_bytes` bytes."""
+        self.envelope = envelope
+        self.body = body
+        self.size_bytes = size_bytes
+        self._expires_at_ms = expires_at_ms
         self._clock = clock
         self.holders = 0
         self.encoded: dict[Any, Any] = {}
         """A cache in which protocol adapters may keep their encodings of the message."""
+
+    @classmethod
+    def from_record(cls, record: bytes, clock: Clock, expires_at_ms: int = 0) -> DecodedMessage:
+        """Decode a serialized record."""
+        return cls(*decode_message(record), len(record), clock, expires_at_ms)
 
     def add_delivery(self) -> int:
         """Count a new waiting delivery of this message, and return the memory that it adds in bytes."""

@@ -48,6 +48,10 @@ ResultCallback = Callable[[pb.Result], object]
 class NotificationReceiver(Protocol):
     """The callbacks by which a `HubClient` passes a hub's notifications to one MQTT connection."""
 
+    @property
+    def inbox(self) -> object:
+        """The connection's `DeliveryInbox`, into which publishers on this node may put messages directly."""
+
     def on_notification(
         self, hub: int, notification: pb.Notice, message: DecodedMessage | None
     ) -> None:
@@ -278,7 +282,10 @@ class HubClient:
             receiver.on_notifications_lost(self)
         messages = [
             None,
-            *[DecodedMessage(message_row, self._clock) for message_row in response.messages],
+            *[
+                DecodedMessage.from_record(row.record, self._clock, row.expires_at_ms)
+                for row in response.messages
+            ],
         ]
         notified_receivers: dict[NotificationReceiver, None] = {}
         for notification in response.notices:

@@ -3,7 +3,7 @@
 A batch is sent once to each node that has subscribers for some of it, and the next batch waits for
 the answers. That keeps the order, and slows publishers down to the pace of the nodes, but not of
 the subscribers. If all subscribers are on the publisher's node and no earlier batch is under way,
-they get a small batch at once, without a task or an answer.
+they get a message at once, without a task or an answer.
 
 For a NATS queue group with members on several nodes, the batch is divided into consecutive parts,
 one for each node. A *route* is the catalog's entry for the identical subscriptions of one node.
@@ -31,7 +31,6 @@ from streamlog.messaging.transport.link_transport import LinkTransports, Respond
 from streamlog.messaging.transport.live_routes import LiveRecipient, LocalRoute, LocalRoutes
 from streamlog.messaging.transport.writers import BatchWriter, Refusals, WriterResources
 from streamlog.messaging.v1 import links_pb2 as pb
-from streamlog.messaging.v1.rows_pb2 import MessageRow
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import LiveRoute
 from streamlog.model.messaging.envelope import decode_message
@@ -93,6 +92,8 @@ class LiveRelay:
         """The sender's member id and the link id of the newest batch that came from each node."""
         self.subscribers: dict[LiveRecipient, None] = {}
         self.waiting_bytes = self._cut_off_check_count = 0
+        self.unsent_batch_count = 0
+        """How many batches of this node's publishers wait for a `broadcast`, or are in one."""
         self._deliveries_until_yield = STEPS_PER_YIELD
         self._unreachable_nodes: set[int] = set()
         """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
@@ -112,33 +113,50 @@ class LiveRelay:
 
     # At the publisher's node.
 
-    def try_deliver_locally(self, vhost: str, records: Sequence[bytes]) -> bool:
-        """Deliver records to their Redis and NATS subscribers at once if possible, and return whether it was.
+    def try_offer(self, route_entries: Sequence[LiveRoute], message: DecodedMessage) -> bool:
+        """Give a message to the subscribers of its routes at once, and return whether any has taken it.
 
-        It is possible if the subscribers are few, all are on this node, and no queue group needs a choice
-        between several routes. Otherwise nothing is delivered. The caller must have no `broadcast` under
-        way.
+        Nobody gets it while an earlier batch is under way, if a subscriber is on another node, if a queue
+        group has several routes to choose from, or if the event loop needs a turn first.
         """
-        local_routes = list[tuple[LocalRoute, int]]()
-        delivery_count = 0
-        for index, record in enumerate(records):
-            queue_groups = set[str]()
-            key = to_text(Record.FromString(record).key)
-            for route_entry in self._mirror.topology.live_routes(vhost, key):
-                if (route := self.routes.by_number.get(route_entry.number)) is None:
-                    return False
-                delivery_count += 1 if route_entry.group else len(route.subscriptions)
-                if (
-                    delivery_count >= self._deliveries_until_yield
-                    or route_entry.group in queue_groups
-                ):
-                    return False
-                if route_entry.group:
-                    queue_groups.add(route_entry.group)
-                local_routes.append((route, index))
-        for _ in self._offer_in_steps(records, local_routes, []):
-            pass
-        return True
+        if self.unsent_batch_count:
+            return False
+        routes = []
+        queue_groups = []
+        deliveries_until_yield = self._deliveries_until_yield
+        for entry in route_entries:
+            if (route := self.routes.by_number.get(entry.number)) is None:
+                return False
+            deliveries_until_yield -= 1 if entry.group else len(route.subscriptions)
+            if deliveries_until_yield <= 0 or entry.group in queue_groups:
+                return False
+            if entry.group:
+                queue_groups.append(entry.group)
+            routes.append(route)
+        self._deliveries_until_yield = deliveries_until_yield
+        is_taken = False
+        for route in routes:
+            if route.entry.group:
+                is_taken |= _offer_round_robin(route, message)
+            else:
+                for subscription in list(route.subscriptions):
+                    is_taken |= subscription.recipient.offer(subscription, message)
+        if self.waiting_bytes > NODE_BYTES_MAX:
+            self._close_slowest_if_full()
+        return is_taken
+
+    def offer_first_records(self, vhost: str, records: Sequence[bytes]) -> int:
+        """Give records to their subscribers for as long as `try_offer` allows, and return their number."""
+        for index, record in enumerate(() if self.unsent_batch_count else records):
+            routes = self._mirror.topology.live_routes(
+                vhost, to_text(Record.FromString(record).key)
+            )
+            if routes and (
+                routes[0].number not in self.routes.by_number  # This saves the decoding.
+                or not self.try_offer(routes, DecodedMessage.from_record(record, self._clock))
+            ):
+                return index
+        return 0 if self.unsent_batch_count else len(records)
 
     async def broadcast(self, vhost: str, records: Sequence[bytes]) -> int:
         """Send records to their subscribers on all nodes, and return how many may have been lost."""
@@ -297,7 +315,7 @@ class LiveRelay:
         record for it. If the route no longer exists, or no member of its queue group accepts the record,
         the item's own index is added to `missed_delivery_indexes`.
         """
-        messages = [DecodedMessage(MessageRow(record=record), self._clock) for record in records]
+        messages = [DecodedMessage.from_record(record, self._clock) for record in records]
         for delivery_index, (route, index) in enumerate(deliveries):
             if route is None:
                 missed_delivery_indexes.append(delivery_index)
@@ -339,10 +357,16 @@ class LiveWriter(BatchWriter[bytes]):
 
     def put(self, records: Sequence[bytes], done: Callable[[Refusals], None]) -> None:
         """Send records after all earlier ones, and call `done`, possibly before this returns."""
-        if not self._is_sending and self._relay.try_deliver_locally(self._vhost, records):
+        if (offered_count := self._relay.offer_first_records(self._vhost, records)) == len(records):
             done({})
-        else:
-            super().put(records, done)
+            return
+
+        def sent(refusals: Refusals) -> None:
+            self._relay.unsent_batch_count -= 1
+            done(refusals)
+
+        self._relay.unsent_batch_count += 1
+        super().put(records[offered_count:], sent)
 
     async def _store_batch(self, records: list[bytes]) -> Refusals:
         if lost_count := await self._relay.broadcast(self._vhost, records):

@@ -122,6 +122,12 @@ class Envelope:
             self._encoded = self._record_without_body().SerializeToString()
         return self._encoded + Record(value=body).SerializeToString()
 
+    def record_bytes(self, body: bytes) -> int:
+        """Return the size of the serialized Record with this body, to within a few bytes."""
+        if self._encoded is None:
+            self._encoded = self._record_without_body().SerializeToString()
+        return len(self._encoded) + len(body)
+
     def _record_without_body(self) -> Record:
         record = Record(key=to_bytes(self.routing_key) or None)
         add_header = record.headers.add

@@ -52,6 +52,8 @@ _HASH_SUFFIX: Final = re.compile(r"--[0-9a-f]{20}\Z")
 
 def check_name(name_kind: str, name: str) -> None:
     """Raise INVALID_REQUEST unless the name is valid UTF-8 of at most NAME_BYTES_MAX bytes."""
+    if name.isascii() and len(name) <= NAME_BYTES_MAX:
+        return
     encoded_name = name.encode(errors="replace")
     if len(encoded_name) > NAME_BYTES_MAX or encoded_name.decode() != name:
         error_message = (

@@ -16,6 +16,7 @@ from uuid import UUID
 from replication.ports import ByteStream, Service
 from streamlog.messaging.session import (
     ConnectOptions,
+    FlowControl,
     HubConnection,
     LastWill,
     MessagingSession,
@@ -70,6 +71,12 @@ _CONNACK_LIMITS: Final = {
     "topic_alias_maximum": TOPIC_ALIASES_MAX,
 }
 _ACKNOWLEDGEMENTS: Final = {PUBACK: "PUBACK", PUBREC: "PUBREC", PUBCOMP: "PUBCOMP"}
+_PACKETS_WITH_FLOW_CONTROL: Final = (PUBLISH, PUBREC, PUBREL)
+_READY_FIRST_BYTES: Final = frozenset((*range(0x30, 0x36), 0x40, 0x50, 0x62, 0x70))
+"""The first bytes of the packets that can be handled without waiting.
+
+They are a PUBLISH that is not sent again, and the four acknowledgements.
+"""
 _OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"GE": "WebSocket or HTTP", b"AM": "AMQP"}
 
 _LOG = logging.getLogger(__name__)
@@ -119,44 +126,78 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         buffer = self._stream.buffer
         sequencer = self._response_sequencer
         work_bytes = 0
-        may_publish = False
+        handle_ready_packets = partial(self._handle_ready_packets, flow_control)
         while self._close_reason is None:
-            if len(buffer) < 2:
-                work_bytes = 0
-                may_publish = False
-                if not await self._wait_for_bytes(2):
-                    break
-            first_byte = buffer[0]
-            body_start = 2
-            body_end = 2 + buffer[1]
-            if body_end >= 0x82 or body_end > len(buffer):
-                received_bytes = self._stream.received_bytes
-                body_start, body_end = await self._wait_for_packet()
-                may_publish = may_publish and received_bytes == self._stream.received_bytes
-            if (packet_type := first_byte >> 4) in (PUBLISH, PUBREC, PUBREL):
-                if sequencer.request_count - sequencer.response_count >= UNANSWERED_MAX:
-                    await sequencer.wait_for_unanswered_at_most(RECEIVE_MAX)
-                    may_publish = False
-                if not (may_publish or flow_control.may_publish):
-                    await flow_control.wait_until_may_publish()
-                may_publish = True
-            if packet_type == PUBLISH:
-                if pending_publish := self._publisher.handle_publish(
-                    first_byte & 15, bytes(buffer[body_start:body_end])
-                ):
-                    await pending_publish
-                    may_publish = False
-            else:
-                await self._handle_packet(
-                    packet_type, first_byte & 15, bytes(buffer[body_start:body_end])
-                )
-                may_publish = may_publish and packet_type <= PUBCOMP
-            del buffer[:body_end]
-            if (work_bytes := work_bytes + WORK_PER_PACKET + body_end) >= WORK_PER_TURN:
+            if (
+                work_bytes := work_bytes + self._handle_ready_packets(flow_control)
+            ) >= WORK_PER_TURN:
                 await asyncio.sleep(0)
                 work_bytes = 0
-                may_publish = False
+                continue
+            if not buffer:
+                work_bytes = 0
+                if not await self._handle_input_until_stuck(handle_ready_packets):
+                    break
+                await asyncio.sleep(0)  # The callback may have done a whole turn's work.
+                continue
+            if self._close_reason is not None or not await self._wait_for_bytes(2):
+                break
+            body_start, body_end = await self._wait_for_packet()
+            packet_type, flags = divmod(buffer[0], 16)
+            if packet_type in _PACKETS_WITH_FLOW_CONTROL:
+                if sequencer.request_count - sequencer.response_count >= UNANSWERED_MAX:
+                    await sequencer.wait_for_unanswered_at_most(RECEIVE_MAX)
+                if not flow_control.may_publish:
+                    await flow_control.wait_until_may_publish()
+            await self._handle_packet(packet_type, flags, bytes(buffer[body_start:body_end]))
+            del buffer[:body_end]
+            work_bytes += WORK_PER_PACKET + body_end
         await self._wait_until_publishes_answered()  # The will follows the client's last messages.
+
+    def _handle_ready_packets(self, flow_control: FlowControl) -> int:
+        """Handle the small messages and acknowledgements at the start of the input buffer.
+
+        Stop at the first packet that is incomplete, rare or may have to wait, or after WORK_PER_TURN.
+        Return the work that was done.
+        """
+        buffer = self._stream.buffer
+        sequencer = self._response_sequencer
+        publisher = self._publisher
+        publisher.direct_delivery_count = packet_count = position = work_bytes = 0
+        may_publish = False
+        try:
+            while (
+                position + 3 < len(buffer)
+                and work_bytes < WORK_PER_TURN
+                and self._close_reason is None
+            ):
+                first_byte = buffer[position]
+                body_start = position + 2
+                if (length := buffer[position + 1]) >= 0x80:
+                    if not 0 < buffer[body_start] < 0x80:
+                        break
+                    length += (buffer[body_start] - 1) << 7
+                    body_start += 1
+                if first_byte not in _READY_FIRST_BYTES or body_start + length > len(buffer):
+                    break
+                if (packet_type := first_byte >> 4) in _PACKETS_WITH_FLOW_CONTROL and not (
+                    sequencer.request_count - sequencer.response_count < UNANSWERED_MAX
+                    and (may_publish := may_publish or flow_control.may_publish)
+                ):
+                    break
+                body = bytes(buffer[body_start : body_start + length])
+                if packet_type == PUBLISH:
+                    publisher.handle_publish(first_byte & 15, body)
+                else:
+                    self._handle_acknowledgement(packet_type, body)
+                position = body_start + length
+                packet_count += 1
+                work_bytes = position + WORK_PER_PACKET * max(
+                    packet_count, publisher.direct_delivery_count
+                )
+        finally:
+            del buffer[:position]
+        return work_bytes
 
     async def _wait_for_packet(self) -> tuple[int, int]:
         """Wait until the input buffer has a whole packet, and return the start and end of its body.
@@ -283,6 +324,10 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
             raise HangUp
 
     async def _handle_packet(self, packet_type: int, flags: int, body: bytes) -> None:
+        if packet_type == PUBLISH:
+            if pending_publish := self._publisher.handle_publish(flags, body):
+                await pending_publish
+            return
         version = self._encoder.version
         required_flags = packets.REQUIRED_FLAGS.get(packet_type, 0)
         if not packet_type or (
@@ -290,28 +335,7 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         ):
             raise malformed_error(f"no packet begins with the byte {packet_type << 4 | flags:#04x}")
         if PUBACK <= packet_type <= PUBCOMP:
-            packet_id = requests.decode_packet_id(body)
-            qos = 1 if packet_type == PUBACK else 2
-            code = (
-                requests.decode_reason_and_properties(packet_type, body[2:], version)[0]
-                if len(body) > 2
-                else 0
-            )
-            if packet_type == PUBREL:
-                self._publisher.handle_pubrel(packet_id)
-            elif not self._client.is_expected_ack(packet_id, qos, completes=packet_type != PUBREC):
-                packet_name = _ACKNOWLEDGEMENTS[packet_type]
-                raise protocol_error(
-                    f"the delivery {packet_id} needs another answer than {packet_name}"
-                )
-            elif packet_type != PUBREC:
-                self._client.acknowledge(packet_id, qos)
-            elif code >= MqttReasonCode.UNSPECIFIED_ERROR:
-                self._client.discard(packet_id)
-            else:
-                self._client.mark_received(
-                    packet_id, partial(self._deliverer.send_pubrel, packet_id)
-                )
+            self._handle_acknowledgement(packet_type, body)
         elif packet_type == packets.PINGREQ:
             packets.MqttPacketReader(body).check_no_bytes_left()
             self._pings.answer_ping()
@@ -327,6 +351,29 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
             raise HangUp
         else:
             raise protocol_error(f"a connected client must not send a packet of type {packet_type}")
+
+    def _handle_acknowledgement(self, packet_type: int, body: bytes) -> None:
+        """Handle a PUBACK, PUBREC, PUBREL or PUBCOMP."""
+        packet_id = requests.decode_packet_id(body)
+        qos = 1 if packet_type == PUBACK else 2
+        code = (
+            requests.decode_reason_and_properties(packet_type, body[2:], self._encoder.version)[0]
+            if len(body) > 2
+            else 0
+        )
+        if packet_type == PUBREL:
+            self._publisher.handle_pubrel(packet_id)
+        elif not self._client.is_expected_ack(packet_id, qos, completes=packet_type != PUBREC):
+            packet_name = _ACKNOWLEDGEMENTS[packet_type]
+            raise protocol_error(
+                f"the delivery {packet_id} needs another answer than {packet_name}"
+            )
+        elif packet_type != PUBREC:
+            self._client.acknowledge(packet_id, qos)
+        elif code >= MqttReasonCode.UNSPECIFIED_ERROR:
+            self._client.discard(packet_id)
+        else:
+            self._client.mark_received(packet_id, partial(self._deliverer.send_pubrel, packet_id))
 
     async def _change_subscriptions(self, packet_type: int, body: bytes) -> None:
         packet_id = requests.decode_packet_id(body)

@@ -5,6 +5,7 @@ A message is encoded once per MQTT version, and all its recipients on the node s
 
 from __future__ import annotations
 
+from functools import lru_cache
 from math import ceil
 
 from streamlog.messaging.session import HubConnection, MqttDelivery
@@ -68,7 +69,7 @@ class MqttDeliverer:
             self.send_pubrel(delivery.packet_id, was_known=True)
             return True
         if (cached_encoding := message.encoded.get(version)) is None:
-            topic = encode_field("text", topic_of_key(message.envelope.routing_key))
+            topic = _encode_topic(message.envelope.routing_key)
             shared_properties = (
                 encode_properties(to_mqtt_properties(message.envelope)) if version == 5 else b""
             )
@@ -118,6 +119,11 @@ class MqttDeliverer:
         if qos:
             self._client.discard(delivery.packet_id)
         return False
+
+
+@lru_cache(maxsize=4_096)
+def _encode_topic(routing_key: str) -> bytes:
+    return encode_field("text", topic_of_key(routing_key))
 
 
 def _encode_packet_head(first_byte: int, fields: bytes, shared_body: bytes) -> bytes:

@@ -90,6 +90,8 @@ class MqttPublisher:
         self._encoder = encoder
         self._response_sequencer = order
         self._end_connection = end
+        self.direct_delivery_count = 0
+        """How many deliveries `handle_publish` has made itself, which the caller counts as its work."""
         self._topic_aliases: dict[int, bytes] = {}
         self._unconfirmed_qos1_messages: dict[int, tuple[int, int, int]] = {}
         """The QoS 1 messages that are not stored yet, by the messaging core's publish number.
@@ -141,6 +143,13 @@ class MqttPublisher:
                 return self._publish_resent_qos1_message(
                     sequencer.request_count, packet_id, envelope, body
                 )
+            if subscriber_count := self._client.direct_publisher.try_publish(envelope, body):
+                self.direct_delivery_count += subscriber_count
+                if qos:
+                    sequencer.send_in_order(
+                        sequencer.request_count, self._encoder.encode_ack(PUBACK, packet_id, 0)
+                    )
+                return None
             success_code = _SUCCESS_CODE_BY_IS_ROUTED[publisher.publish(envelope, body)]
             if qos:
                 self._unconfirmed_qos1_messages[publisher.published_count] = (

@@ -41,6 +41,8 @@ def subject_to_key(subject: bytes) -> str:
 
 def key_to_subject(key: str) -> bytes:
     """Convert a routing key to a NATS subject, with "_" for white space and for empty tokens."""
+    if key.isprintable() and " " not in key and ".." not in f".{key}.":
+        return key.encode()
     if _LITERAL_HASH in key:
         key = ".".join("#" if token == _LITERAL_HASH else token for token in key.split("."))
     return _INVALID_IN_SUBJECT.sub("_", key).encode(errors="replace")

@@ -117,6 +117,10 @@ class NatsPubSub:
             if reply and subject_tokens[0] == b"$JS":
                 self._send_server_reply(reply, b"", _NO_JETSTREAM_REPLY)
                 return
+            if all(subject_tokens) and self._publisher.try_deliver_live(
+                envelope, body, len(subject) + len(reply) + len(headers) + len(body)
+            ):
+                return
             has_no_responder = bool(reply) and self._has_no_responder(
                 envelope, reply, subject_tokens
             )

@@ -14,9 +14,11 @@ from typing import Final, NamedTuple, Protocol, TypeVar
 from streamlog.messaging.connection.definitions import VirtualHostOperations
 from streamlog.messaging.connection.flow import FlowControl
 from streamlog.messaging.connection.mqtt.attachment import HubAttachment
+from streamlog.messaging.connection.mqtt.direct import DirectPublisher
 from streamlog.messaging.connection.mqtt.inbox import DeliveryInbox, MqttDelivery
 from streamlog.messaging.connection.mqtt.outbox import AcceptCallback, PublishOutbox
 from streamlog.messaging.connection.publisher import ChannelPublisher
+from streamlog.messaging.hub.mailboxes import IN_FLIGHT_MAX, PACKET_ID_MAX
 from streamlog.messaging.transport.decoded_message import DecodedMessage
 from streamlog.messaging.transport.hub_client import HubClient
 from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
@@ -104,17 +106,25 @@ class HubConnection:
         self._attachment = HubAttachment(self._core, flow, self._guard.user)
         self._listener: HubConnectionListener | None = listener
         self._on_end = on_end
-        self._inbox = DeliveryInbox(self._core.hub_clients)
+        self.inbox = DeliveryInbox(self._core.hub_clients)
+        self.inbox.on_first_delivery = listener.on_deliveries_ready
         self.publisher = ChannelPublisher(session, flow, listener.on_confirmed)
+        self.direct_publisher = DirectPublisher(session, self.publisher, self._attachment)
         self._outbox = self.publisher.outbox = PublishOutbox(self._core, self._attachment)
         self.is_resumed = False
         self._has_will = False
-        self._receive_max = 0
+        self._in_flight_max = self._last_own_packet_id = 0
+        self._is_waiting_for_acknowledgement = False
         self.in_flight: dict[int, int] = {}
         """How far the acknowledgement of each unfinished QoS 1 or 2 delivery has come, by packet id.
 
         The value is the delivery's QoS until the client replies. A QoS 2 delivery then goes through
         `_STAGE_COMMITTING_PUBREC` and `_STAGE_RELEASED`.
+        """
+        self._hub_packet_ids: dict[int, int] = {}
+        """The hub's packet id for each delivery in flight whose packet id this node has chosen.
+
+        It is 0 for a direct delivery. Any other is here because a direct one had taken its packet id.
         """
 
     async def connect(self, client_id: str, options: ConnectOptions) -> None:
@@ -146,7 +156,7 @@ class HubConnection:
             lambda: unstored_limit.may_take(guard.user)
         )
         self._has_will = bool(will)
-        self._receive_max = options.receive_max
+        self._in_flight_max = min(options.receive_max, IN_FLIGHT_MAX)
         self.is_resumed = await self._attachment.connect(
             self, session_row, clean_start=options.clean_start
         )
@@ -160,7 +170,8 @@ class HubConnection:
         self._on_end = _ignore
         self.publisher.confirm = _ignore
         self.publisher.send_now()
-        last_taken_deliveries = self._inbox.clear()
+        self._count_unfinished_direct_deliveries()
+        last_taken_deliveries = self.inbox.clear()
         if self._attachment.detach(expiry_s, last_taken_deliveries.central):
             leave_fields = {
                 "send_will": send_will,
@@ -173,6 +184,17 @@ class HubConnection:
                 self._attachment.submit, self._attachment.home_hub, None, leave=leave_fields
             )
             self._outbox.close(send_leave, has_will=send_will and self._has_will)
+
+    def _count_unfinished_direct_deliveries(self) -> None:
+        """Count the direct QoS 1 messages that end with the session, as the hub counts the stored ones."""
+        counters = self._core.destinations.counters
+        for delivery in self.inbox.deliveries:
+            if delivery.qos and not delivery.copy:
+                counters["expired"] += 1
+        for packet_id, hub_packet_id in list(self._hub_packet_ids.items()):
+            if not hub_packet_id:
+                del self.in_flight[packet_id], self._hub_packet_ids[packet_id]
+                counters["expired"] += 1
 
     async def wait_until_disconnected(self) -> None:
         """Wait for up to LEAVE_TIMEOUT_S until the hub has committed the disconnect that `leave` sent."""
@@ -317,16 +339,16 @@ class HubConnection:
 
     def take_delivery(self) -> MqttDelivery | None:
         """Return the next delivery, or None if the adapter must wait for `on_deliveries_ready`."""
-        while self._inbox.deliveries and self._flow.may_receive():
-            # Each of two hubs sends as many deliveries as the client can have in flight.
-            if (
-                self._attachment.guest_hub
-                and self._inbox.deliveries[0].qos
-                and len(self.in_flight) >= self._receive_max
-            ):
+        while self.inbox.deliveries and self._flow.may_receive():
+            # The hubs do not know of each other's deliveries, or of the direct ones.
+            if len(self.in_flight) >= self._in_flight_max and self.inbox.deliveries[0].qos:
+                self._is_waiting_for_acknowledgement = True
                 return None
-            message, qos, packet_id, *_ = delivery = self._inbox.take()
+            message, qos, packet_id = (delivery := self.inbox.take())[:3]
             if qos:
+                if not packet_id or (self._last_own_packet_id and packet_id in self.in_flight):
+                    packet_id = self._choose_packet_id(packet_id)
+                    delivery = MqttDelivery(message, qos, packet_id, *delivery[3:])
                 self.in_flight[packet_id] = qos if message else _STAGE_RELEASED
             if message is None:
                 return delivery
@@ -339,6 +361,15 @@ class HubConnection:
             self._core.destinations.counters["delivered"] += 1
             return delivery
         return None
+
+    def _choose_packet_id(self, hub_packet_id: int) -> int:
+        """Return the next free packet id, and remember which id of the hub it stands for."""
+        packet_id = self._last_own_packet_id % PACKET_ID_MAX + 1
+        while packet_id in self.in_flight:
+            packet_id = packet_id % PACKET_ID_MAX + 1
+        self._last_own_packet_id = packet_id
+        self._hub_packet_ids[packet_id] = hub_packet_id
+        return packet_id
 
     def is_expected_ack(self, packet_id: int, qos: int, *, completes: bool) -> bool:
         """Return whether a client's PUBACK, PUBREC or PUBCOMP is the right reply to this delivery now.
@@ -360,12 +391,14 @@ class HubConnection:
             self._finish_delivery(packet_id, "rejected")
 
     def _finish_delivery(self, packet_id: int, outcome: str) -> None:
-        del self.in_flight[packet_id]
         self._core.destinations.counters[outcome] += 1
-        self._attachment.hub_of_packet_id(packet_id).submit(
-            pb.Operation(connection=self._attachment.connection_number, finish=packet_id)
-        )
-        if self._attachment.guest_hub and len(self.in_flight) == self._receive_max - 1:
+        del self.in_flight[packet_id]
+        if hub_packet_id := self._hub_packet_ids.pop(packet_id, packet_id):
+            self._attachment.hub_of_packet_id(hub_packet_id).submit(
+                pb.Operation(connection=self._attachment.connection_number, finish=hub_packet_id)
+            )
+        if self._is_waiting_for_acknowledgement:
+            self._is_waiting_for_acknowledgement = False
             asyncio.get_running_loop().call_soon(self.wake)
 
     def mark_received(self, packet_id: int, on_marked: Callable[[bool], None]) -> None:
@@ -382,8 +415,9 @@ class HubConnection:
 
         if (stage := self.in_flight.get(packet_id)) == 2:
             self.in_flight[packet_id] = _STAGE_COMMITTING_PUBREC
+            hub_packet_id = self._hub_packet_ids.get(packet_id, packet_id)
             self._attachment.submit(
-                self._attachment.hub_of_packet_id(packet_id), released, received=packet_id
+                self._attachment.hub_of_packet_id(hub_packet_id), released, received=hub_packet_id
             )
         elif stage == _STAGE_RELEASED or not (stage or self.is_resumed):
             on_marked(stage == _STAGE_RELEASED)
@@ -392,7 +426,7 @@ class HubConnection:
 
     def on_notification(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> None:
         if message or notice.copy:
-            if not self._inbox.put(hub, notice, message):
+            if not self.inbox.put(hub, notice, message):
                 self._core.destinations.counters["skipped"] += 1
         elif notice.token:
             self._outbox.on_exactly_once_result(notice)
@@ -400,7 +434,7 @@ class HubConnection:
             self.end(from_proto(notice.error))
 
     def wake(self) -> None:
-        if self._listener and self._inbox.deliveries:
+        if self._listener and self.inbox.deliveries:
             self._listener.on_deliveries_ready()
 
     def on_notifications_lost(self, hub_client: HubClient) -> None:

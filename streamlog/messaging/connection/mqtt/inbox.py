@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final, NamedTuple
 
 from streamlog.messaging.transport.decoded_message import DELIVERY_OVERHEAD_BYTES, DecodedMessage
@@ -21,7 +22,10 @@ SLOW_CLIENT_THRESHOLD_BYTES: Final = 64 << 10
 
 
 class MqttDelivery(NamedTuple):
-    """A message for one MQTT client. If `message` is None, only the PUBREL of this packet id is due."""
+    """A message for one MQTT client. If `message` is None, only the PUBREL of this packet id is due.
+
+    A direct delivery with QoS 1 has no `copy` at the hub, and no packet id until it leaves the inbox.
+    """
 
     message: DecodedMessage | None
     qos: int
@@ -55,19 +59,22 @@ class DeliveryInbox:
         "_hub_clients",
         "_last_central_delivery",
         "_last_other_hub_delivery",
-        "_size_bytes",
         "deliveries",
+        "on_first_delivery",
+        "size_bytes",
     )
 
     def __init__(self, hub_clients: HubClients) -> None:
         self._hub_clients = hub_clients
-        self._size_bytes = 0
+        self.size_bytes = 0
         self._last_central_delivery = self._last_other_hub_delivery = 0
         """The numbers of the last QoS 1 or 2 deliveries from the central hub and from any other hub.
 
         A delivery whose number is not higher is a duplicate.
         """
         self.deliveries: deque[MqttDelivery] = deque()
+        self.on_first_delivery: Callable[[], None] | None = None
+        """The callback for a direct message that finds the inbox empty."""
 
     def put(self, hub: int, notice: pb.Notice, message: DecodedMessage | None) -> bool:
         """Add a delivery unless it is a duplicate. Return False if it was dropped for lack of room."""
@@ -80,8 +87,8 @@ class DeliveryInbox:
                 self._last_central_delivery = delivery_number
             else:
                 self._last_other_hub_delivery = delivery_number
-        elif self._size_bytes > SLOW_CLIENT_THRESHOLD_BYTES and (
-            self._size_bytes > INBOX_BYTES_MAX or self._hub_clients.untaken_bytes > NODE_BYTES_MAX
+        elif self.size_bytes > SLOW_CLIENT_THRESHOLD_BYTES and (
+            self.size_bytes > INBOX_BYTES_MAX or self._hub_clients.untaken_bytes > NODE_BYTES_MAX
         ):
             return False
         delivery_flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
@@ -96,9 +103,17 @@ class DeliveryInbox:
             )
         )
         if message:
-            self._size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
+            self.size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
             self._hub_clients.untaken_bytes += message.add_delivery()
         return True
+
+    def put_direct(self, message: DecodedMessage, qos: int, identifiers: tuple[int, ...]) -> None:
+        """Add a delivery that comes straight from its publisher, and that the hub does not know of."""
+        self.deliveries.append(MqttDelivery(message, qos, 0, False, False, identifiers, 0, False))
+        self.size_bytes += DELIVERY_OVERHEAD_BYTES + message.size_bytes
+        self._hub_clients.untaken_bytes += message.add_delivery()
+        if len(self.deliveries) == 1 and self.on_first_delivery is not None:
+            self.on_first_delivery()
 
     def take(self) -> MqttDelivery:
         """Remove the oldest delivery, which must exist."""
@@ -108,6 +123,7 @@ class DeliveryInbox:
 
     def clear(self) -> LastTakenDeliveries:
         """Drop all waiting deliveries, and return the numbers of the last ones that the adapter took."""
+        self.on_first_delivery = None
         while self.deliveries:
             delivery = self.deliveries.pop()
             self._release_memory(delivery.message)
@@ -119,5 +135,5 @@ class DeliveryInbox:
 
     def _release_memory(self, message: DecodedMessage | None) -> None:
         if message:
-            self._size_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
+            self.size_bytes -= DELIVERY_OVERHEAD_BYTES + message.size_bytes
             self._hub_clients.untaken_bytes -= message.remove_delivery()

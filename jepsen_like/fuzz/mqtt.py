@@ -97,11 +97,23 @@ def _check(rng: Random) -> str:
     version = rng.choice((3, 4, 5, 5, 5))
     first, fields = sample_packet(rng, rng.choice(TYPES), version)
     _decode(first, fields, version)
+    _check_peek(mutate_bytes(rng, bytes([first]) + packets.with_size_prefix(fields)), version)
     try:
         _decode(first, mutate_bytes(rng, fields), version)
     except MqttError:
         return "refused"
     return "accepted"
+
+
+def _check_peek(data: bytes, version: int) -> None:
+    """Whatever `peek_common_packet` accepts, with or without compiled code, must decode the same."""
+    if packet := requests.peek_common_packet(bytearray(data), version):
+        first, start, end = next(packets.iter_complete_packets(bytearray(data)))
+        if first >> 4 == packets.PUBLISH:
+            parts = requests.split_publish(first & 15, data[start:end], version)
+        else:
+            parts = b"", requests.decode_packet_id(data[start:end]), b"", data[start + 2 : end]
+        assert packet == (first, *parts, end)
 
 
 def _decode(first: int, fields: bytes, version: int) -> None:

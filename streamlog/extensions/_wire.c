@@ -157,11 +157,83 @@ static PyObject *nats_publish(PyObject *Py_UNUSED(module), PyObject *buffer) {
     return result;
 }
 
+/* MQTT. ---------------------------------------------------------------------------------------- */
+
+enum { TOPIC, PROPERTIES, PAYLOAD, MQTT_SPANS };
+
+static bool read_byte(Span *input, size_t *value) {
+    if (!size_of(*input)) return false;
+    *value = (unsigned char)*input->start++;
+    return true;
+}
+
+static bool read_two_bytes(Span *input, size_t *value) {
+    size_t low;
+    if (!read_byte(input, value) || !read_byte(input, &low)) return false;
+    *value = *value << 8 | low;
+    return true;
+}
+
+/* Reads a variable byte integer of one or two bytes, which has no more bytes than it needs. */
+static bool read_short_varint(Span *input, size_t *value) {
+    size_t high;
+    if (!read_byte(input, value)) return false;
+    if (*value < 0x80) return true;
+    if (!read_byte(input, &high) || !high || high >= 0x80) return false;
+    *value = high << 7 | (*value & 0x7F);
+    return true;
+}
+
+static bool read_publish(Span *fields, size_t first_byte, bool has_properties, size_t *packet_id,
+                         Span *spans) {
+    size_t size;
+    if (!read_two_bytes(fields, &size) || !read_span(fields, size, &spans[TOPIC])) return false;
+    if (first_byte & 6 && (!read_two_bytes(fields, packet_id) || !*packet_id)) return false;
+    if (has_properties) {
+        const char *start = fields->start;
+        if (!read_short_varint(fields, &size) || !read_span(fields, size, &spans[PROPERTIES]))
+            return false;
+        if (size) spans[PROPERTIES].start = start; /* They keep their length. */
+    }
+    spans[PAYLOAD] = *fields;
+    return true;
+}
+
+static PyObject *mqtt_packet(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    if (count != 2) return PyErr_Format(PyExc_TypeError, "%zd arguments; give 2", count);
+    Span input, fields;
+    size_t first_byte, size, packet_id = 0;
+    if (!PyBool_Check(args[1]) || !take_input(args[0], SIZE_MAX, &input)) Py_RETURN_NONE;
+    const char *first = input.start;
+    Span spans[MQTT_SPANS] = {{first, first}, {first, first}, {first, first}};
+    if (!read_byte(&input, &first_byte) || !read_short_varint(&input, &size) ||
+        !read_span(&input, size, &fields))
+        Py_RETURN_NONE;
+    if (first_byte >= 0x30 && first_byte <= 0x35) {
+        if (!read_publish(&fields, first_byte, args[1] == Py_True, &packet_id, spans)) Py_RETURN_NONE;
+    } else if (first_byte == 0x40 || first_byte == 0x50 || first_byte == 0x62 || first_byte == 0x70) {
+        if (size != 2 || !read_two_bytes(&fields, &packet_id) || !packet_id) Py_RETURN_NONE;
+    } else {
+        Py_RETURN_NONE;
+    }
+    Py_ssize_t packet_size = input.start - first;
+    PyObject *items[MQTT_SPANS];
+    if (!copy_spans(spans, MQTT_SPANS, items)) return NULL;
+    PyObject *result = Py_BuildValue("nOnOOn", (Py_ssize_t)first_byte, items[TOPIC],
+                                     (Py_ssize_t)packet_id, items[PROPERTIES], items[PAYLOAD],
+                                     packet_size);
+    release_all(items, MQTT_SPANS);
+    return result;
+}
+
 /* The module. ---------------------------------------------------------------------------------- */
 
-#define METHOD(name) {#name, name, METH_O, NULL}
-
-static PyMethodDef FUNCTIONS[] = {METHOD(resp_command), METHOD(nats_publish), {0}};
+static PyMethodDef FUNCTIONS[] = {
+    {"resp_command", resp_command, METH_O, NULL},
+    {"nats_publish", nats_publish, METH_O, NULL},
+    {"mqtt_packet", (PyCFunction)(void (*)(void))mqtt_packet, METH_FASTCALL, NULL},
+    {0},
+};
 
 static PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "streamlog.extensions._wire",
                              .m_size = -1, .m_methods = FUNCTIONS};

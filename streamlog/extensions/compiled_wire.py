@@ -24,6 +24,11 @@ class WireCodec(Protocol):
     ) -> tuple[bool, bytes, bytes, bytes, bytes, int] | None:
         """Split the PUB or HPUB at the start of the buffer, like `nats.wire.peek_publish`."""
 
+    def mqtt_packet(
+        self, buffer: bytearray, has_properties: bool, /
+    ) -> tuple[int, bytes, int, bytes, bytes, int] | None:
+        """Split the packet at the start of the buffer, like `mqtt.requests.peek_common_packet`."""
+
 
 codec: WireCodec | None
 codec, why_not = load_extension("streamlog.extensions._wire", Path(__file__).parent)

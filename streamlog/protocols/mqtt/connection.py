@@ -72,11 +72,6 @@ _CONNACK_LIMITS: Final = {
 }
 _ACKNOWLEDGEMENTS: Final = {PUBACK: "PUBACK", PUBREC: "PUBREC", PUBCOMP: "PUBCOMP"}
 _PACKETS_WITH_FLOW_CONTROL: Final = (PUBLISH, PUBREC, PUBREL)
-_READY_FIRST_BYTES: Final = frozenset((*range(0x30, 0x36), 0x40, 0x50, 0x62, 0x70))
-"""The first bytes of the packets that can be handled without waiting.
-
-They are a PUBLISH that is not sent again, and the four acknowledgements.
-"""
 _OTHER_PROTOCOLS: Final = {b"\x16\x03": "TLS", b"GE": "WebSocket or HTTP", b"AM": "AMQP"}
 
 _LOG = logging.getLogger(__name__)
@@ -163,40 +158,28 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         buffer = self._stream.buffer
         sequencer = self._response_sequencer
         publisher = self._publisher
-        publisher.direct_delivery_count = packet_count = position = work_bytes = 0
+        version = self._encoder.version
+        publisher.direct_delivery_count = work_bytes = 0
         may_publish = False
-        try:
-            while (
-                position + 3 < len(buffer)
-                and work_bytes < WORK_PER_TURN
-                and self._close_reason is None
+        while (
+            buffer
+            and self._close_reason is None
+            and (packet := requests.peek_common_packet(buffer, version)) is not None
+        ):
+            first_byte, topic, packet_id, properties, body, size_bytes = packet
+            if (packet_type := first_byte >> 4) in _PACKETS_WITH_FLOW_CONTROL and not (
+                sequencer.request_count - sequencer.response_count < UNANSWERED_MAX
+                and (may_publish := may_publish or flow_control.may_publish)
             ):
-                first_byte = buffer[position]
-                body_start = position + 2
-                if (length := buffer[position + 1]) >= 0x80:
-                    if not 0 < buffer[body_start] < 0x80:
-                        break
-                    length += (buffer[body_start] - 1) << 7
-                    body_start += 1
-                if first_byte not in _READY_FIRST_BYTES or body_start + length > len(buffer):
-                    break
-                if (packet_type := first_byte >> 4) in _PACKETS_WITH_FLOW_CONTROL and not (
-                    sequencer.request_count - sequencer.response_count < UNANSWERED_MAX
-                    and (may_publish := may_publish or flow_control.may_publish)
-                ):
-                    break
-                body = bytes(buffer[body_start : body_start + length])
-                if packet_type == PUBLISH:
-                    publisher.handle_publish(first_byte & 15, body)
-                else:
-                    self._handle_acknowledgement(packet_type, body)
-                position = body_start + length
-                packet_count += 1
-                work_bytes = position + WORK_PER_PACKET * max(
-                    packet_count, publisher.direct_delivery_count
-                )
-        finally:
-            del buffer[:position]
+                break
+            if packet_type == PUBLISH:
+                publisher.handle_publish(first_byte & 15, topic, packet_id, properties, body)
+            else:
+                self._handle_acknowledgement(packet_type, packet_id, MqttReasonCode.SUCCESS)
+            del buffer[:size_bytes]
+            work_bytes += size_bytes + WORK_PER_PACKET
+            if work_bytes + publisher.direct_delivery_count * WORK_PER_PACKET >= WORK_PER_TURN:
+                return WORK_PER_TURN
         return work_bytes
 
     async def _wait_for_packet(self) -> tuple[int, int]:
@@ -325,7 +308,8 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
 
     async def _handle_packet(self, packet_type: int, flags: int, body: bytes) -> None:
         if packet_type == PUBLISH:
-            if pending_publish := self._publisher.handle_publish(flags, body):
+            parts = requests.split_publish(flags, body, self._encoder.version)
+            if pending_publish := self._publisher.handle_publish(flags, *parts):
                 await pending_publish
             return
         version = self._encoder.version
@@ -335,7 +319,9 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         ):
             raise malformed_error(f"no packet begins with the byte {packet_type << 4 | flags:#04x}")
         if PUBACK <= packet_type <= PUBCOMP:
-            self._handle_acknowledgement(packet_type, body)
+            packet_id = requests.decode_packet_id(body)
+            code, _ = requests.decode_reason_and_properties(packet_type, body[2:], version)
+            self._handle_acknowledgement(packet_type, packet_id, code)
         elif packet_type == packets.PINGREQ:
             packets.MqttPacketReader(body).check_no_bytes_left()
             self._pings.answer_ping()
@@ -352,15 +338,9 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
         else:
             raise protocol_error(f"a connected client must not send a packet of type {packet_type}")
 
-    def _handle_acknowledgement(self, packet_type: int, body: bytes) -> None:
-        """Handle a PUBACK, PUBREC, PUBREL or PUBCOMP."""
-        packet_id = requests.decode_packet_id(body)
+    def _handle_acknowledgement(self, packet_type: int, packet_id: int, code: int) -> None:
+        """Handle a PUBACK, PUBREC, PUBREL or PUBCOMP with its reason code."""
         qos = 1 if packet_type == PUBACK else 2
-        code = (
-            requests.decode_reason_and_properties(packet_type, body[2:], self._encoder.version)[0]
-            if len(body) > 2
-            else 0
-        )
         if packet_type == PUBREL:
             self._publisher.handle_pubrel(packet_id)
         elif not self._client.is_expected_ack(packet_id, qos, completes=packet_type != PUBREC):

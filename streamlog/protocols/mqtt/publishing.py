@@ -31,7 +31,7 @@ from streamlog.protocols.mqtt.packets import (
     Properties,
     decode_text,
 )
-from streamlog.protocols.mqtt.requests import CLIENT_REASON_CODES, split_publish
+from streamlog.protocols.mqtt.requests import CLIENT_REASON_CODES
 
 RECEIVE_MAX: Final = 1_024
 """The most QoS 1 and 2 messages that a client may have in flight."""
@@ -105,12 +105,17 @@ class MqttPublisher:
         They count against Receive Maximum, and so are tracked only for MQTT 5.
         """
 
-    def handle_publish(self, flags: int, data: bytes) -> Awaitable[None] | None:
-        """Handle a PUBLISH. If this returns an awaitable, await it before handling the next packet."""
+    def handle_publish(
+        self, flags: int, topic: bytes, packet_id: int, properties: bytes, body: bytes
+    ) -> Awaitable[None] | None:
+        """Handle the parts of a PUBLISH.
+
+        For a message that the client sends again, this returns an awaitable, which must be awaited before
+        the next packet is handled.
+        """
         is_v5 = self._encoder.version == 5
         qos = flags >> 1 & 3
         sequencer = self._response_sequencer
-        topic, packet_id, properties, body = split_publish(flags, data, self._encoder.version)
         topic, decoded_properties = (
             self._resolve_topic_alias(topic, properties) if properties else (topic, {})
         )

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from streamlog.extensions import compiled_wire
 from streamlog.messaging.session import SubscribeOptions
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter
@@ -26,6 +27,7 @@ from streamlog.protocols.mqtt.packets import (
 VERSION_NAMES: Final = {3: "MQTT 3.1", 4: "MQTT 3.1.1", 5: "MQTT 5"}
 FIELDS_BYTES_MAX: Final = 128 << 10
 """The size limit for the properties of a PUBLISH, and for every other packet as a whole."""
+_COMMON_FIRST_BYTES: Final = frozenset((*range(0x30, 0x36), 0x40, 0x50, 0x62, 0x70))
 _BRIDGE_FLAG: Final = 0x80
 """The bit that Mosquitto's bridges add to the protocol level if their setting `try_private` is on."""
 _PUBLISH_ACK_CODES: Final = b"\x00\x10\x80\x83\x87\x90\x91\x97\x99"
@@ -143,7 +145,39 @@ def split_publish(flags: int, data: bytes, version: int) -> tuple[bytes, int, by
     )
 
 
-def decode_packet_id(data: bytes) -> int:
+def peek_common_packet(
+    buffer: bytearray, version: int
+) -> tuple[int, bytes, int, bytes, bytes, int] | None:
+    """Split the packet at the start of the buffer without removing it, if it is of the most common kind.
+
+    That is a small PUBLISH that is not sent again, or an acknowledgement with only a packet id. Return
+    its first byte, the four parts that `split_publish` gives, and its size. Return None for any other
+    packet, and for one that is incomplete or malformed.
+    """
+    if (codec := compiled_wire.codec) is not None and (
+        packet := codec.mqtt_packet(buffer, version == 5)
+    ):
+        return packet
+    if len(buffer) < 4 or (first_byte := buffer[0]) not in _COMMON_FIRST_BYTES:
+        return None
+    start, end = 2, 2 + buffer[1]
+    if buffer[1] >= 0x80:
+        start, end = 3, 3 + (buffer[1] & 0x7F | buffer[2] << 7)
+    if end > len(buffer) or (start == 3 and not 0 < buffer[2] < 0x80):
+        return None
+    try:
+        if first_byte >> 4 == packets.PUBLISH:
+            return (
+                first_byte,
+                *split_publish(first_byte & 15, bytes(buffer[start:end]), version),
+                end,
+            )
+        return (first_byte, b"", decode_packet_id(buffer[2:4]), b"", b"", 4) if end == 4 else None
+    except MqttError:
+        return None
+
+
+def decode_packet_id(data: bytes | bytearray) -> int:
     """Decode the packet id with which a packet's fields begin."""
     if len(data) < 2:
         raise malformed_error("a packet ends before its packet identifier")

@@ -10,6 +10,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from streamlog.extensions import compiled_wire
+from streamlog.protocols.mqtt import requests
+from streamlog.protocols.mqtt.packets import with_size_prefix
 from streamlog.protocols.nats import wire
 from streamlog.protocols.redis import resp
 from tests.support.codecs import using
@@ -77,17 +79,42 @@ def test_the_compiled_code_takes_ordinary_nats_messages(subject, reply, headers,
     assert CODEC.nats_publish(bytearray(data)) == expected
 
 
+def mqtt_publish(qos, version, properties, body):
+    fields = b"\0\1t" + b"\1\2" * bool(qos) + with_size_prefix(properties) * (version == 5) + body
+    return bytes([0x30 | qos << 1]) + with_size_prefix(fields)
+
+
+VERSIONS = st.sampled_from([4, 5])
+SIZED = st.sampled_from([0, 1, 120, 130]).map(bytes)
+BYTE_EDITS = st.lists(st.tuples(st.integers(0, 9), st.just(1), st.binary(max_size=2)), max_size=2)
+
+
+@given(st.integers(0, 3), VERSIONS, SIZED, SIZED, BYTE_EDITS, st.integers(0, 600))
+@example(1, 5, b"", b"", [(0, 4, b"\x40\2\0\7")], 99)
+@example(1, 5, b"", b"", [(0, 4, b"\x62\2\0\0")], 99)
+@example(1, 5, b"", b"", [(0, 4, b"\x70\3\0\7")], 99)
+@example(0, 4, b"", b"", [(1, 1, b"\x83\0")], 99)
+@example(0, 4, b"", bytes(1 << 14), [], 1 << 30)
+def test_a_compiled_mqtt_packet_is_the_references(qos, version, properties, body, edits, size):
+    buffer = edited(mqtt_publish(qos, version, properties, body) * 2, edits, size)
+    expected = reference(lambda data: requests.peek_common_packet(data, version), buffer)
+    packet = CODEC.mqtt_packet(buffer, version == 5)
+    assert packet == expected or (packet is None and edits)
+
+
 def test_the_compiled_code_declines_other_objects_and_leaks_nothing():
     commands = (
         resp.encode([b"XADD", b"key", bytes(99)], 2),
         nats_publish(b"ab", b"cd", b"ef", b"gh"),
+        mqtt_publish(1, 5, b"ab", b"cd"),
     )
+    functions = CODEC.resp_command, CODEC.nats_publish, lambda data: CODEC.mqtt_packet(data, True)
     inputs = [None, *commands, *(bytearray(each[:end]) for each in commands for end in (-1, None))]
 
     def after(rounds):
         for _ in range(rounds):
-            results = [(CODEC.resp_command(each), CODEC.nats_publish(each)) for each in inputs]
-        assert results[:3] == [(None, None)] * 3
+            results = [[function(each) for function in functions] for each in inputs]
+        assert results[:4] == [[None] * 3] * 4
         gc.collect()
         return [sys.getrefcount(each) for each in inputs[1:]], tracemalloc.get_traced_memory()[0]
 

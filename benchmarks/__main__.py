@@ -27,6 +27,7 @@ SIDES = {
     "kafka-fsync": suite.KAFKA_FSYNC,
     "mosquitto": suite.MOSQUITTO,
     "nats": suite.NATS,
+    "prototype": suite.PROTOTYPE,
     "rabbitmq": suite.RABBITMQ,
     "redis": suite.REDIS,
 }

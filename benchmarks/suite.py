@@ -9,6 +9,7 @@ from benchmarks import (
     amqp,
     compaction,
     kafka_clients,
+    kafka_tls,
     mqtt,
     nats,
     queue_features,
@@ -23,6 +24,7 @@ from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.peers.mosquitto import Mosquitto
 from benchmarks.peers.nats import CoreNats, Nats, SingleNats
+from benchmarks.peers.prototype import Prototype
 from benchmarks.peers.rabbitmq import RabbitMq, RabbitMqWithMqtt
 from benchmarks.peers.redis import Redis
 from benchmarks.platform import Platform, SingleNode
@@ -34,7 +36,7 @@ STREAMLOG, KAFKA, NATS, RABBITMQ = (
 )
 KAFKA_FSYNC = Side("Kafka with fsync", KafkaWithShareGroups, {"flush.messages": "1"})
 MOSQUITTO, RABBITMQ_MQTT = (Side(kind.name, kind) for kind in (Mosquitto, RabbitMqWithMqtt))
-REDIS, ONE_NODE = (Side(kind.name, kind) for kind in (Redis, SingleNode))
+REDIS, ONE_NODE, PROTOTYPE = (Side(kind.name, kind) for kind in (Redis, SingleNode, Prototype))
 P99 = Line("  p99 [ms]", "p99_ms")
 
 
@@ -54,7 +56,8 @@ def _cpu(prefix: str = "") -> list[Line]:
 
 
 def _kafka_client(client: str) -> dict[str, Workload]:
-    sides, level = (STREAMLOG, KAFKA, KAFKA_FSYNC), _at_least(1, KAFKA)
+    sides, level = (STREAMLOG, KAFKA, KAFKA_FSYNC), _at_least(1.1, KAFKA)
+    produce_goals = {"zstd": level, "none": _at_least(0.9, KAFKA) + _at_least(1.7, KAFKA_FSYNC)}
     latency = _at_most(1.7, KAFKA) + _at_most(1, KAFKA_FSYNC)
     return {
         f"{client}-crowd": Workload(
@@ -76,7 +79,11 @@ def _kafka_client(client: str) -> dict[str, Workload]:
         f"{client}-{name}": Workload(
             partial(kafka_clients.bulk, client=client, compression=compression),
             [
-                Line(f"{client}: produce, {name} [records/s]", "records_per_s", level),
+                Line(
+                    f"{client}: produce, {name} [records/s]",
+                    "records_per_s",
+                    produce_goals[compression],
+                ),
                 *_cpu(),
                 Line(f"{client}: consume, {name} [records/s]", "read_records_per_s", level),
                 *_cpu("read_"),
@@ -90,9 +97,20 @@ def _kafka_client(client: str) -> dict[str, Workload]:
 KAFKA_CLIENTS = {
     **_kafka_client(JAVA),
     **_kafka_client(CONFLUENT),
+    "confluent-tls": Workload(
+        kafka_tls.consume,
+        [
+            Line("confluent: consume over TLS [records/s]", "records_per_s", _at_least(1.1, KAFKA)),
+            *_cpu(),
+        ],
+        (Side(STREAMLOG.name, kafka_tls.TlsPlatform), Side(KAFKA.name, kafka_tls.TlsKafka)),
+    ),
     "confluent-commits": Workload(
         partial(workloads.commits, kafka_client=True),
-        [Line("confluent: commits of 100 members [1/s]", "per_s", _at_least(1.2, KAFKA))],
+        [
+            Line("confluent: commits of 100 members [1/s]", "per_s", _at_least(1.2, KAFKA)),
+            _cpu()[1],
+        ],
         (STREAMLOG, KAFKA),
     ),
 }
@@ -152,7 +170,7 @@ NATIVE_CLIENT = {
     ),
     "commits": Workload(
         workloads.commits,
-        [Line("commits of 100 members [1/s]", "per_s", _at_least(1.2, KAFKA))],
+        [Line("commits of 100 members [1/s]", "per_s", _at_least(1.2, KAFKA)), _cpu()[1]],
         (STREAMLOG, KAFKA),
     ),
 }
@@ -203,7 +221,7 @@ QUEUES = {
     "queue-50": _queue(50, 10, goal=1.5),
     "queue-latency": Workload(
         queues.latency,
-        [Line("publish to delivery, p50 [ms]", "p50_ms", _at_most(1.5, RABBITMQ)), P99],
+        [Line("publish to delivery, p50 [ms]", "p50_ms", _at_most(1.2, RABBITMQ)), P99],
         (STREAMLOG, RABBITMQ),
         (KAFKA,),
     ),
@@ -255,8 +273,9 @@ AMQP = {
     "amqp-latency": _amqp(
         amqp.latency,
         [
-            Line(f"PerfTest at {amqp.PACED_PER_S}/s, p50 [ms]", "p50_ms", _at_most(1.5, RABBITMQ)),
+            Line(f"PerfTest at {amqp.PACED_PER_S}/s, p50 [ms]", "p50_ms", _at_most(1.2, RABBITMQ)),
             P99,
+            _cpu()[1],
         ],
     ),
     "amqp-exclusive": _amqp(
@@ -423,7 +442,7 @@ def _relay(qos: int, nodes: str, sides: Sequence[Side]) -> Workload:
             Line(f"{title}: one at a time, p50 [ms]", "p50_ms", latency_goals),
             P99,
         ],
-        sides,
+        (*sides, PROTOTYPE) if has_goals else sides,
     )
 
 
@@ -473,7 +492,7 @@ def _requests(nodes: str, sides: Sequence[Side], goals: Sequence[Goal] = ()) -> 
 
 
 REDIS_CLIENTS = {
-    "redis-one-node": _xadd("one node", (ONE_NODE, REDIS), goal=0.7),
+    "redis-one-node": _xadd("one node", (ONE_NODE, REDIS, PROTOTYPE), goal=0.7),
     "redis-streams": _xadd("three nodes", (STREAMLOG,)),
 }
 NATS_CLIENTS = {

@@ -219,9 +219,11 @@ async def history(system: Platform, amounts: Amounts) -> Figures:
 
 async def commits(system: System, amounts: Amounts, *, kafka_client: bool = False) -> Figures:
     """Have 100 members of one consumer group each make one commit at a time."""
-    plan = Plan(100, amounts.group_partitions, commits_s=amounts.commits_s)
+    plan = Plan(
+        100, amounts.group_partitions, commits_s=amounts.commits_s, node_pids=tuple(system.pids())
+    )
     found = await measure_group(system, "commits", plan, COMMITTING, kafka_client=kafka_client)
-    return {"per_s": found.commits_per_s}
+    return {"per_s": found.commits_per_s, "nodes_cpu_us": found.nodes_cpu_us}
 
 
 async def group(system: System, amounts: Amounts, members: int, variant: Variant) -> Figures:

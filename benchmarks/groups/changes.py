@@ -21,6 +21,7 @@ from typing import Protocol
 
 from benchmarks.groups.members import MemberProcess
 from benchmarks.groups.reading import Change, Reading
+from benchmarks.processes import cpu_seconds
 
 CANARIES_PER_S = 50
 """This many records per second go to the partitions in turn, whatever happens."""
@@ -60,6 +61,8 @@ class Figures:
     took: dict[str, Took] = field(default_factory=dict)
     commits_per_s: float = 0.0
     """This is the rate of all members together, if the plan has commits."""
+    nodes_cpu_us: float = 0.0
+    """This is the nodes' CPU time for each of those commits, if the plan has their process ids."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +79,7 @@ class Plan:
     """At the end, the commits of all members are timed for this long."""
     within_s: float = 60.0
     """A step that takes longer than this fails."""
+    node_pids: tuple[int, ...] = ()
 
 
 class Watch:
@@ -211,9 +215,14 @@ async def measure_changes(
                 watch.reading.gone(f"{member.name}-0")
                 await gone(what, change)
         if plan.commits_s:
+            nodes_cpu_s = cpu_seconds(plan.node_pids)
             await crowd.say(f"commit {plan.commits_s}")
             await watch.all_committed(plan.members, plan.within_s)
-            figures.commits_per_s = sum(count for count, _, _ in watch.committed) / plan.commits_s
+            commits = sum(count for count, _, _ in watch.committed)
+            figures.commits_per_s = commits / plan.commits_s
+            figures.nodes_cpu_us = (
+                (cpu_seconds(plan.node_pids) - nodes_cpu_s) / max(1, commits) * 1e6
+            )
     finally:
         canaries.cancel()
         await crowd.end()

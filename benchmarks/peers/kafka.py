@@ -68,19 +68,19 @@ class Kafka(Peer):
         await install()
 
     async def _configure(self, number: int) -> Sequence[str]:
-        address, controllers = self._addresses[number], self._internal_addresses
+        listeners, controllers = ",".join(self._client_listeners(number)), self._internal_addresses
         settings = {
             "process.roles": "broker,controller",
             "node.id": number,
             "controller.quorum.voters": ",".join(f"{n}@{at}" for n, at in controllers.items()),
-            "listeners": f"PLAINTEXT://{address},CONTROLLER://{controllers[number]}",
-            "advertised.listeners": f"PLAINTEXT://{address}",
+            "listeners": f"{listeners},CONTROLLER://{controllers[number]}",
+            "advertised.listeners": listeners,
             "controller.listener.names": "CONTROLLER",
-            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,SSL:SSL,CONTROLLER:PLAINTEXT",
             "log.dirs": self.directory / f"data{number}",
             "min.insync.replicas": 2,
             "auto.create.topics.enable": "false",
-            **self.settings,
+            **self._broker_settings(number),
         }
         path = self.directory / f"{number}.properties"
         path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
@@ -88,6 +88,13 @@ class Kafka(Peer):
         storage += [f"--feature={each}" for each in self.features]
         await output_of("StorageTool", [*JAVA, *QUICK_START, *storage])
         return [*JAVA, *self.flags, "kafka.Kafka", str(path)]
+
+    def _client_listeners(self, number: int) -> Sequence[str]:
+        return [f"PLAINTEXT://{self._addresses[number]}"]
+
+    def _broker_settings(self, number: int) -> Mapping[str, object]:
+        del number
+        return self.settings
 
     async def _is_ready(self) -> bool:
         try:

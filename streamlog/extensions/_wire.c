@@ -1,9 +1,10 @@
-/* The compiled code for the brokers' protocols: it splits the most frequent frames of their clients.
+/* The compiled code for the brokers' protocols: it splits their clients' most frequent frames, and
+ * the records in which nodes pass messages on.
  *
  * Python is the reference, and this is its fast path. Anything unusual, incomplete or wrong is
  * declined by returning None. `compiled_wire.py` documents the functions.
  *
- * Invariant: the input is a connection's `bytearray`, which Python code could resize. So a function
+ * Invariant: a client's input is in a `bytearray`, which Python code could resize. So a function
  * finds all its spans first, and creates no container, which could run the garbage collector, before
  * it has copied them.
  */
@@ -226,12 +227,34 @@ static PyObject *mqtt_packet(PyObject *Py_UNUSED(module), PyObject *const *args,
     return result;
 }
 
+/* Records. ------------------------------------------------------------------------------------- */
+
+enum { KEY_TAG = 0x0A, VALUE_TAG = 0x12, HEADER_TAG = 0x1A };
+
+static PyObject *record_value(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    if (count != 2) return PyErr_Format(PyExc_TypeError, "%zd arguments; give 2", count);
+    size_t rest_size_max = PyLong_AsSize_t(args[1]), tag, size;
+    if (PyErr_Occurred()) return NULL;
+    if (!PyBytes_CheckExact(args[0])) Py_RETURN_NONE;
+    const char *first = PyBytes_AS_STRING(args[0]);
+    Span input = {first, first + PyBytes_GET_SIZE(args[0])}, rest, field;
+    do { /* For these sizes, Protobuf's varints are the same as MQTT's. */
+        rest = (Span){first, input.start};
+        if (size_of(rest) > rest_size_max || !read_byte(&input, &tag) ||
+            !read_short_varint(&input, &size) || !read_span(&input, size, &field))
+            Py_RETURN_NONE;
+    } while (tag == KEY_TAG || tag == HEADER_TAG);
+    if (tag != VALUE_TAG || size_of(input)) Py_RETURN_NONE;
+    return Py_BuildValue("y#y#", first, (Py_ssize_t)size_of(rest), field.start, (Py_ssize_t)size);
+}
+
 /* The module. ---------------------------------------------------------------------------------- */
 
 static PyMethodDef FUNCTIONS[] = {
     {"resp_command", resp_command, METH_O, NULL},
     {"nats_publish", nats_publish, METH_O, NULL},
     {"mqtt_packet", (PyCFunction)(void (*)(void))mqtt_packet, METH_FASTCALL, NULL},
+    {"record_value", (PyCFunction)(void (*)(void))record_value, METH_FASTCALL, NULL},
     {0},
 };
 

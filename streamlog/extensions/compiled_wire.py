@@ -29,6 +29,13 @@ class WireCodec(Protocol):
     ) -> tuple[int, bytes, int, bytes, bytes, int] | None:
         """Split the packet at the start of the buffer, like `mqtt.requests.peek_common_packet`."""
 
+    def record_value(self, record: bytes, rest_bytes_max: int, /) -> tuple[bytes, bytes] | None:
+        """Split a serialized Record into the rest and its value, for `envelope.decode_message`.
+
+        The value must be the last field, as `Envelope.serialize_record` writes it, and the others must
+        have at most `rest_bytes_max` bytes.
+        """
+
 
 codec: WireCodec | None
 codec, why_not = load_extension("streamlog.extensions._wire", Path(__file__).parent)

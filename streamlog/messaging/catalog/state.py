@@ -143,7 +143,7 @@ class CatalogMachine(StateMachine[CatalogState, pb.Change, pb.Change]):
 
 def _apply_row_changes(state: CatalogState, change: pb.RowsChange) -> CatalogState:
     buckets = list(state.rows)
-    for row_number, encoded_row in zip(change.numbers, change.values, strict=True):
+    for row_number, encoded_row in zip(change.numbers[:], change.values[:], strict=True):
         bucket_index = (
             row_number >> 6
         ) % ROW_BUCKETS  # Rows of the same age tend to change together.

@@ -8,7 +8,8 @@ side is in `streamlog.messaging.connection.mqtt`.
 - `runner` starts hubs, and `leader` runs one hub's loop of applying and committing operations.
   `deleted_users` and `guests` remove obsolete sessions.
 - `operations` applies clients' operations to the `sessions`, and `rows` defines what is stored.
-- `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
+- `subscriptions` gives a message to the subscribers that `recipients` finds, and `routes` has the
+  catalog send it to the hub.
 - `mailboxes` holds QoS 1 and 2 messages for subscribers. `retained` holds retained messages, and
   `retained_watches` gives them to the subscriptions of other hubs.
 - `chunks` replaces waiting messages by their offsets in `__mailboxes`, which `chunk_index` encodes.

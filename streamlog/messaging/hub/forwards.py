@@ -251,7 +251,7 @@ class HubForwards:
         self, vhost: str, user: str, message: HubMessage, receipt_number: int
     ) -> HubWork[None]:
         """Pass a message that the central hub now has on to the other hubs with subscribers for it."""
-        routes = self._subscriptions.matching_routes(
+        routes = self._subscriptions.recipients.matching_routes(
             vhost, decode_message(message.record)[0].routing_key
         )
         for hub in sorted({*map(hub_of_destination, routes)} - {CENTRAL_HUB}):

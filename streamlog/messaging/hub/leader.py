@@ -47,9 +47,9 @@ from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.serving.error_mapping import from_proto
 
-STEPS_PER_YIELD: Final = 500
+STEPS_PER_YIELD: Final = 200
 """The event loop gets a turn after this many steps of work."""
-ROUND_STEPS: Final = 10_000
+ROUND_STEPS: Final = 4_000
 ROUND_BYTES: Final = 1 << 20
 """The size of changes at which a hub stops applying further operations, and commits what it has.
 

@@ -11,7 +11,7 @@ Invariant: a copy keeps its packet id until it is deleted.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import Final, Protocol
+from typing import Any, Final, Protocol
 
 from sortedcontainers import SortedList
 
@@ -111,21 +111,23 @@ class HubMailboxes:
         mailbox = copy.mailbox
         message = copy.message
         if not copy.qos:
-            if isinstance(mailbox, HubSession):
-                self._send_qos0(mailbox, copy)
-            elif isinstance(mailbox, SharedSubscription) and (
-                group_member := self._next_group_member(mailbox, _is_connected)
-            ):
-                self._send_qos0(
-                    group_member.session, _delivery_for_group_member(group_member, copy)
-                )
+            self.send_unstored(copy)
         elif (is_checked and self.refuses_when_full) or not self._why_full(
             mailbox, copy.size_bytes + (0 if message.copy_count else message.size_bytes)
         ):
-            yield from self.store_and_send(copy)
+            self._save_and_register(copy)
+            yield from self.send_waiting(mailbox)
         else:
             self.count_dropped(mailbox, 1)
-        yield
+
+    def send_unstored(self, copy: MailboxCopy) -> None:
+        """Send a delivery with QoS 0 to its session or to a member of its shared subscription, if connected."""
+        if isinstance(mailbox := copy.mailbox, HubSession):
+            self._send_qos0(mailbox, copy)
+        elif isinstance(mailbox, SharedSubscription) and (
+            group_member := self._next_group_member(mailbox, _is_connected)
+        ):
+            self._send_qos0(group_member.session, _delivery_for_group_member(group_member, copy))
 
     def store_and_send(self, delivery: MailboxCopy) -> HubWork[None]:
         """Add a QoS 1 or 2 delivery to its subscriber's backlog, ignoring the backlog's size limits.
@@ -306,14 +308,15 @@ class HubMailboxes:
                 mailbox.all_busy_at_ms = self._rows.now_ms
             return
         assert isinstance(mailbox, HubSession)
-        while _has_in_flight_room(mailbox):
+        while (mailbox.waiting or mailbox.shared_subscriptions) and _has_in_flight_room(mailbox):
             if mailbox.waiting and (delivery := self._first_waiting_delivery(mailbox)):
                 self._send_delivery(mailbox, delivery)
             elif mailbox.waiting or not (
                 mailbox.shared_subscriptions and self._take_from_shared_subscription(mailbox)
             ):
                 return
-            yield
+            if mailbox.waiting or mailbox.shared_subscriptions:
+                yield
 
     def _first_waiting_delivery(self, mailbox: Mailbox) -> MailboxCopy | None:
         """Return the first waiting delivery of a backlog.
@@ -395,9 +398,8 @@ class HubMailboxes:
             copy=delivery.number,
             qos=delivery.qos,
             packet_id=delivery.packet_id,
-            retain=delivery.retain,
             is_repeated=is_repeated,
-            identifiers=delivery.identifiers,
+            **_unusual_options(delivery),
         )
 
     def _send_qos0(self, session: HubSession, delivery: MailboxCopy) -> None:
@@ -408,11 +410,17 @@ class HubMailboxes:
             session.last_notification = send_queue.add(
                 delivery.message,
                 connection=connection,
-                retain=delivery.retain,
-                identifiers=delivery.identifiers,
+                **_unusual_options(delivery),
             )
         else:
             self._services.count_messages("skipped", 1)
+
+
+def _unusual_options(delivery: MailboxCopy) -> dict[str, Any]:
+    """Return the fields of a `Notice` that most deliveries lack. Setting an empty field takes time too."""
+    if delivery.retain or delivery.identifiers:
+        return {"retain": delivery.retain, "identifiers": delivery.identifiers}
+    return {}
 
 
 def _delivery_for_group_member(member: HubSubscription, group_delivery: MailboxCopy) -> MailboxCopy:

@@ -42,7 +42,12 @@ def apply_batch(
         response.position = state.rows.position + 1
     for index, operation in enumerate(request.operations):
         try:
-            result = yield from _apply_operation(state, send_queue, operation)
+            action = operation.WhichOneof("action")
+            result = yield from (
+                _apply_publish(state, send_queue, operation)
+                if action == "publish"
+                else _apply_operation(state, send_queue, action, operation)
+            )
         except StreamlogError as error:
             response.results.add(index=index, error=to_proto(error))
         else:
@@ -62,11 +67,9 @@ def apply_batch(
 
 
 def _apply_operation(
-    state: HubState, send_queue: NodeSendQueue, operation: pb.Operation
+    state: HubState, send_queue: NodeSendQueue, action: str | None, operation: pb.Operation
 ) -> HubWork[dict[str, Any]]:
-    """Apply one operation, such as a connect or a publish, and return the fields of its `pb.Result`."""
-    if (action := operation.WhichOneof("action")) == "publish":
-        return (yield from _apply_publish(state, send_queue, operation))
+    """Apply one operation other than a publish, and return the fields of its `pb.Result`."""
     state.must_commit = True
     if action == "commit":
         return {

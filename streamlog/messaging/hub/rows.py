@@ -411,9 +411,12 @@ class HubRows:
             self._version = self._last_row_number = self._last_row_number + 1
         change.rows.version = self._version
         change.rows.numbers.extend(changed_row_numbers)
+        encoded_rows = []
         for row in map(self.by_number.get, changed_row_numbers):
-            change.rows.values.append(b"" if row is None else _encode_row(row))
-            yield
+            encoded_rows.append(b"" if row is None else _encode_row(row))
+            if row is not None:
+                yield
+        change.rows.values.extend(encoded_rows)
         return change
 
     def _decode_row(self, row_number: int, encoded_row: bytes) -> HubRow:

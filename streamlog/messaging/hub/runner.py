@@ -37,6 +37,7 @@ from streamlog.model.cluster_version import VERSION_WITH_MAILBOXES_ON_DISK
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogRateLimiter
 from streamlog.model.messaging.entries import (
+    SUBSCRIBERS,
     CatalogBinding,
     CatalogEntry,
     CatalogQueue,
@@ -88,7 +89,7 @@ class HubRunner:
         """Additional tasks that are started for each hub, and run for as long as it does."""
         self._permission_cache: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogRateLimiter(lambda: clock.monotonic_ms() / 1_000)
-        cluster.view.on_policy_changed(self._permission_cache.clear)
+        cluster.view.on_policy_changed(self._on_policy_changed)
         for catalog_replicas in replicas:
             catalog_replicas.leader_tasks.append(self._run_hub)
         mirror.watchers.append(self._on_catalog_change)
@@ -143,9 +144,22 @@ class HubRunner:
             if self.hubs.get(hub_number) is hub:
                 del self.hubs[hub_number]
 
+    def _on_policy_changed(self) -> None:
+        self._permission_cache.clear()
+        self._forget_recipients()
+
+    def _forget_recipients(self) -> None:
+        for hub in self.hubs.values():
+            hub.state.subscriptions.recipients.forget()
+
     def _on_catalog_change(
         self, old_entry: CatalogEntry | None, new_entry: CatalogEntry | None
     ) -> None:
+        if (
+            isinstance(entry := old_entry or new_entry, CatalogBinding)
+            and entry.kind == SUBSCRIBERS
+        ):
+            self._forget_recipients()
         if isinstance(old_entry, CatalogVirtualHost) and new_entry is None:
             for hub in self.hubs.values():
                 if hub.state.send_queues:
@@ -181,6 +195,8 @@ class HubRunner:
         The write itself would not be refused, because a hub's log may use the space that a full disk
         keeps in reserve.
         """
+        if not (self._disk_space.is_full or self._mirror.full_nodes):
+            return
         if (
             full_node_id := self._mirror.caller.node
             if self._disk_space.is_full

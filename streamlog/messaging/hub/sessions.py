@@ -198,7 +198,7 @@ class HubState:
         session.member = send_queue.last_applied_batch.member
         session.connection = connection
         session.last_notification = 0
-        self.subscriptions.unstored_delivery_cache.clear()  # The roles and the expiry may change.
+        self.subscriptions.recipients.forget()  # The session's roles may change.
         session.connected_at_ms = requested_at_ms
         session.roles = tuple(requested_session.roles)
         session.expiry_s = requested_session.expiry_s

@@ -1,20 +1,20 @@
-"""Keeps the subscriptions of a hub's sessions, and gives each message to the matching ones.
-
-Each subscribed pattern has a binding in the messaging catalog, so the catalog's own index is used
-to find the patterns that match a message.
-"""
+"""Keeps the subscriptions of a hub's sessions, and gives each message to the matching ones."""
 
 from __future__ import annotations
 
 from collections import ChainMap
 from collections.abc import Iterable
-from typing import Any, Final, Literal, NamedTuple, Protocol, cast
+from typing import Any, Final, Literal, NamedTuple, Protocol
 
 from sortedcontainers import SortedDict
 
-from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.hub import mailboxes
 from streamlog.messaging.hub.mailboxes import HubMailboxes
+from streamlog.messaging.hub.recipients import (
+    RecipientFinder,
+    RecipientServices,
+    excludes_system_key,
+)
 from streamlog.messaging.hub.retained import RetainedMessages
 from streamlog.messaging.hub.retained_watches import RetainedWatches
 from streamlog.messaging.hub.routes import HubRoutes, RouteKey
@@ -29,12 +29,11 @@ from streamlog.messaging.hub.rows import (
     SharedSubscription,
 )
 from streamlog.messaging.hub.send_queues import NodeSendQueues
-from streamlog.messaging.transport.hub_directory import CENTRAL_HUB, hub_of_destination
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
 from streamlog.messaging.v1.hub_pb2 import RetainedPage
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
-from streamlog.model.messaging.envelope import Envelope, decode_message, expiration_ms
-from streamlog.model.messaging.names import TOPIC_EXCHANGE
+from streamlog.model.messaging.entries import CatalogBinding
+from streamlog.model.messaging.envelope import decode_message, expiration_ms
 from streamlog.model.shares import SharedLimit
 from streamlog.partitions.leader_calls import leader_unavailable_error
 from streamlog.v1.record_pb2 import Record
@@ -43,11 +42,7 @@ SUBSCRIPTIONS_MAX: Final = 200_000
 SESSION_SUBSCRIPTIONS_MAX: Final = 10_000
 SHARED_MEMBERS_MAX: Final = 1_000
 """The most members of a shared subscription, and the most shared subscriptions of a session."""
-UNSTORED_SUBSCRIPTIONS_MAX: Final = 250
-"""The most subscriptions that get a message directly. The hub serves more, without blocking the node."""
-CACHED_DELIVERIES_MAX: Final = 20_000
 _TIME_MS_MAX: Final = 1 << 62
-_NO_MESSAGE: Final = HubMessage(b"")
 
 
 class MailboxLimits(NamedTuple):
@@ -62,11 +57,8 @@ class MailboxLimits(NamedTuple):
     has_disk: bool
 
 
-class HubServices(mailboxes.MailboxServices, Protocol):
+class HubServices(mailboxes.MailboxServices, RecipientServices, Protocol):
     """The services that a node provides to its hubs."""
-
-    @property
-    def topology(self) -> Topology: ...
 
     def mailbox_limits(self) -> MailboxLimits: ...
 
@@ -99,14 +91,12 @@ class HubSubscriptions:
         self.routes = HubRoutes(
             rows.hub, ChainMap[RouteKey, Any](self.by_route, self.retained_watches.by_route)
         )
-        self.unstored_delivery_cache: dict[tuple[object, ...], list[MailboxCopy]] = {}
-        """Recent results of `unstored_deliveries`. It is cleared when a subscription or a session's terms change."""
-        self._cached_delivery_count = 0
+        self.recipients = RecipientFinder(rows.hub, self.by_route, node)
         self.has_uncommitted_changes = False
         """Whether a subscription was added, changed or deleted in the hub's current round."""
 
     def _note_change(self) -> None:
-        self.unstored_delivery_cache.clear()
+        self.recipients.forget()
         self.has_uncommitted_changes = True
 
     def register_row(self, row: HubSubscription | SharedSubscription) -> None:
@@ -214,7 +204,7 @@ class HubSubscriptions:
         for retained_message in retained_messages:
             if (
                 not retained_message
-                or _excludes_system_key(subscription.pattern, retained_message.key)
+                or excludes_system_key(subscription.pattern, retained_message.key)
                 or 0 < retained_message.message.expires_at_ms < self._rows.now_ms
             ):
                 yield
@@ -227,6 +217,7 @@ class HubSubscriptions:
                     subscription.identifiers,
                 )
                 yield from self.mailboxes.put(delivery)
+                yield
 
     def delete(self, row: HubSubscription) -> HubWork[None]:
         """Delete a subscription.
@@ -283,7 +274,12 @@ class HubSubscriptions:
             if ttl_ms < 0:
                 return qos
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
-        deliveries = yield from self._make_deliveries(vhost, user, envelope, message)
+        if position or (recipients := self.recipients.cached(vhost, user, envelope)) is None:
+            recipients = yield from self.recipients.find(vhost, user, envelope, position)
+        deliveries = [
+            MailboxCopy(mailbox, message, delivery_qos, is_retained, identifiers)
+            for mailbox, delivery_qos, is_retained, identifiers in recipients
+        ]
         if qos and if_full == "refuse":
             self.mailboxes.check_room(deliveries)
         if retain:
@@ -291,9 +287,13 @@ class HubSubscriptions:
                 HubRetainedMessage(vhost, routing_key, user, message, qos) if body else None
             )
             self._update_retained(vhost, routing_key, position, retained_message)
-        for delivery in deliveries:
-            if delivery.qos or not is_repeated:
+        for index, delivery in enumerate(deliveries):
+            if index:
+                yield
+            if delivery.qos:
                 yield from self.mailboxes.put(delivery, is_checked=if_full != "drop")
+            elif not is_repeated:
+                self.mailboxes.send_unstored(delivery)
         return qos
 
     def _update_retained(
@@ -306,7 +306,8 @@ class HubSubscriptions:
         if self._rows.hub != CENTRAL_HUB:
             if self.retained_watches.by_route:
                 routes = [
-                    (vhost, binding.key) for binding in self.matching_routes(vhost, routing_key)
+                    (vhost, binding.key)
+                    for binding in self.recipients.matching_routes(vhost, routing_key)
                 ]
                 self.retained_watches.record_update(
                     routes, routing_key, central_position, retained_message
@@ -321,117 +322,9 @@ class HubSubscriptions:
 
         Nothing is delivered.
         """
-        deliveries = yield from self._make_deliveries(
-            vhost, user, decode_message(record)[0], HubMessage(record)
+        message = HubMessage(record)
+        recipients = yield from self.recipients.find(vhost, user, decode_message(record)[0])
+        self.mailboxes.check_room(
+            MailboxCopy(each.mailbox, message, each.qos, each.retain, each.identifiers)
+            for each in recipients
         )
-        self.mailboxes.check_room(deliveries)
-
-    def unstored_deliveries(
-        self, vhost: str, user: str, envelope: Envelope, policy_identity: object
-    ) -> list[MailboxCopy]:
-        """Return the deliveries that an MQTT client's message would get, if none of them needs storing.
-
-        Nothing is delivered, and the deliveries have no message. The list is empty if a shared subscription
-        matches, if a session that outlasts its connection would get QoS 1 or 2, if more than
-        UNSTORED_SUBSCRIPTIONS_MAX subscriptions match, or while subscriptions are changing.
-        """
-        if self.has_uncommitted_changes:
-            return []
-        properties = envelope.properties
-        cache = self.unstored_delivery_cache
-        key = (
-            envelope.routing_key,
-            properties["client_id"],
-            properties["qos"],
-            user,
-            vhost,
-            policy_identity,
-        )
-        if (deliveries := cache.get(key)) is None:
-            if not cache or self._cached_delivery_count > CACHED_DELIVERIES_MAX:
-                cache.clear()
-                self._cached_delivery_count = 0
-            deliveries = _result_within(
-                self._make_deliveries(vhost, user, envelope, _NO_MESSAGE),
-                UNSTORED_SUBSCRIPTIONS_MAX,
-            )
-            deliveries = cache[key] = deliveries if all(map(_needs_no_storage, deliveries)) else []
-            self._cached_delivery_count += 1 + len(deliveries)
-        return deliveries
-
-    def _make_deliveries(
-        self, vhost: str, user: str, envelope: Envelope, message: HubMessage
-    ) -> HubWork[list[MailboxCopy]]:
-        """Return a new delivery of a message for each session or shared subscription that matches it."""
-        routing_key = envelope.routing_key
-        properties = envelope.properties
-        qos = int(properties.get("qos", 1))
-        retain = bool(properties.get("retain"))
-        deliveries_by_mailbox: dict[HubSession | SharedSubscription, MailboxCopy] = {}
-        for subscription in self._matching_subscriptions(vhost, routing_key):
-            yield
-            if isinstance(subscription, SharedSubscription):
-                deliveries_by_mailbox[subscription] = MailboxCopy(
-                    subscription, message, qos, retain
-                )
-                continue
-            session = subscription.session
-            is_excluded_by_no_local = subscription.no_local and (
-                session.user,
-                session.client_id,
-            ) == (
-                user,
-                properties.get("client_id"),
-            )
-            if not (
-                is_excluded_by_no_local
-                or 0 < message.central_position <= subscription.retained_position
-            ) and self._services.may_receive(subscription):
-                # Overlapping subscriptions get one copy, with the highest of their QoS.
-                delivery = deliveries_by_mailbox.setdefault(
-                    session, MailboxCopy(session, message, 0, False)
-                )
-                delivery.qos = max(delivery.qos, min(qos, subscription.qos))
-                delivery.retain |= retain and subscription.retain_as_published
-                delivery.identifiers += subscription.identifiers
-        return list(deliveries_by_mailbox.values())
-
-    def _matching_subscriptions(
-        self, vhost: str, key: str
-    ) -> list[HubSubscription | SharedSubscription]:
-        return [
-            subscription
-            for route in self.matching_routes(vhost, key)
-            if hub_of_destination(route) == self._rows.hub
-            for subscription in self.by_route.get((vhost, route.key), ())
-        ]
-
-    def matching_routes(self, vhost: str, key: str) -> list[CatalogBinding]:
-        """Return the catalog bindings that lead a routing key to the subscribers of any hub."""
-        matcher = self._services.topology.matchers.get((vhost, TOPIC_EXCHANGE))
-        bindings = matcher.match(key, {}) if matcher else ()
-        return [
-            binding
-            for binding in bindings
-            if binding.kind == SUBSCRIBERS and not _excludes_system_key(binding.key, key)
-        ]
-
-
-def _result_within(work: HubWork[list[MailboxCopy]], steps_max: int) -> list[MailboxCopy]:
-    """Run work that changes nothing, and return its result, or an empty list if it needs more steps."""
-    try:
-        for _ in range(steps_max + 1):
-            next(work)
-    except StopIteration as finished:
-        return cast("list[MailboxCopy]", finished.value)
-    return []
-
-
-def _needs_no_storage(delivery: MailboxCopy) -> bool:
-    session = delivery.mailbox
-    return isinstance(session, HubSession) and not (delivery.qos and session.expiry_s)
-
-
-def _excludes_system_key(pattern: str, key: str) -> bool:
-    """Return whether the key begins with `$` and the pattern does not, so that MQTT forbids a match."""
-    return key.startswith("$") and not pattern.startswith("$")

@@ -10,7 +10,7 @@ import asyncio
 from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from functools import partial
-from itertools import islice
+from itertools import count, islice
 from typing import Any, Final, Protocol
 
 from replication.ports import Clock
@@ -171,9 +171,10 @@ class HubClient:
         at this hub.
         """
         refusals = dict[int, StreamlogError]()
-        is_retained = to.kind == RETAINED
+        indexes = count()
 
-        def answered(index: int, result: pb.Result) -> None:
+        def answered(result: pb.Result) -> None:
+            index = next(indexes)  # Operations are answered in order.
             if result.is_stale:
                 refusals[index] = self.end_stale_connection(connection)
             elif result is not _EMPTY_RESULT:
@@ -181,15 +182,13 @@ class HubClient:
             if index == len(records) - 1:
                 done(refusals)
 
-        for index, record in enumerate(records):
-            operation = pb.Operation(
-                connection=connection,
-                vhost=to.vhost,
-                user=user,
-                publish=record,
-                is_retained=is_retained,
-            )
-            self.submit(operation, partial(answered, index))
+        fields = pb.Operation(
+            connection=connection, vhost=to.vhost, user=user, is_retained=to.kind == RETAINED
+        ).SerializeToString()
+        now_ms = self._clock.monotonic_ms()
+        for record in records:
+            (operation := pb.Operation.FromString(fields)).publish = record
+            self.submit(operation, answered, now_ms)
 
     async def forward_until_answered(self, request: pb.TellRequest) -> pb.TellResponse:
         """Send this client's hub a batch of messages from a hub on this node, retrying until answered."""

@@ -22,6 +22,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from typing import Any, Final
 
+from streamlog.extensions import compiled_wire
 from streamlog.model.messaging.values import (
     Table,
     describe_type,
@@ -199,6 +200,10 @@ class Envelope:
 
 def decode_message(encoded_record: bytes) -> tuple[Envelope, bytes]:
     """Return the envelope and the body of a serialized record. Similar records share an envelope."""
+    if (codec := compiled_wire.codec) is not None and (
+        parts := codec.record_value(encoded_record, _CACHED_ENVELOPE_RECORD_BYTES_MAX)
+    ):
+        return _cached_envelope(parts[0]), parts[1]
     body = (record := Record.FromString(encoded_record)).value
     if len(encoded_record) - len(body) > _CACHED_ENVELOPE_RECORD_BYTES_MAX:
         return Envelope.from_record(record), body

@@ -18,13 +18,16 @@ from streamlog.messaging.connection.mqtt.attachment import HubAttachment
 from streamlog.messaging.connection.mqtt.inbox import NODE_BYTES_MAX, DeliveryInbox
 from streamlog.messaging.connection.publisher import ChannelPublisher
 from streamlog.messaging.hub.leader import Hub
-from streamlog.messaging.hub.rows import HubSession, MailboxCopy
+from streamlog.messaging.hub.recipients import Recipient
+from streamlog.messaging.hub.rows import HubSession
 from streamlog.messaging.transport.decoded_message import DecodedMessage
 from streamlog.messaging.transport.hub_directory import hub_of_destination
 from streamlog.model.access.rules import QuotaKind
 from streamlog.model.messaging.entries import SUBSCRIBERS
 from streamlog.model.messaging.envelope import Envelope
 
+RECIPIENTS_MAX: Final = 250
+"""The most subscribers that get a message directly. The hub serves more, without blocking the node."""
 WAITING_BYTES_MAX: Final = 1 << 20
 """A subscriber for which this many bytes wait gets its next messages through the hub, which has disks."""
 
@@ -65,13 +68,11 @@ class DirectPublisher:
         message = DecodedMessage(envelope, body, size_bytes, core.clock)
         core.destinations.counters["published"] += 1
         self._guard.charge_quota(QuotaKind.PRODUCE, size_bytes)
-        for inbox, delivery in inboxes:
-            inbox.put_direct(message, delivery.qos, delivery.identifiers)
+        for inbox, recipient in inboxes:
+            inbox.put_direct(message, recipient.qos, recipient.identifiers)
         return len(inboxes)
 
-    def _ready_inboxes(
-        self, hub: Hub, envelope: Envelope
-    ) -> list[tuple[DeliveryInbox, MailboxCopy]]:
+    def _ready_inboxes(self, hub: Hub, envelope: Envelope) -> list[tuple[DeliveryInbox, Recipient]]:
         """Return each subscriber's inbox, or nothing unless all of them can take the message directly."""
         core = self._core
         state = hub.state
@@ -84,18 +85,26 @@ class DirectPublisher:
             self._attachment.connection_number in send_queue.sessions and hub.cannot_be_deposed
         ):
             return []
+        subscriptions = state.subscriptions
+        if subscriptions.has_uncommitted_changes:
+            return []
+        message_identity = self._vhost, self._guard.user, envelope
+        if (recipients := subscriptions.recipients.cached(*message_identity)) is None:
+            recipients = subscriptions.recipients.find_at_once(*message_identity, RECIPIENTS_MAX)
+        if recipients is None or len(recipients) > RECIPIENTS_MAX:
+            return []
         receivers = core.hub_clients[hub.number].connections
         inboxes = []
-        for delivery in state.subscriptions.unstored_deliveries(
-            self._vhost, self._guard.user, envelope, core.view.policy.identity_for_caches
-        ):
-            session = cast("HubSession", delivery.mailbox)
-            if not (session.member or delivery.qos):
+        for recipient in recipients:
+            session = recipient.mailbox
+            if not isinstance(session, HubSession) or (recipient.qos and session.expiry_s):
+                return []
+            if not (session.member or recipient.qos):
                 continue
             if (
                 session.member != member
                 or session.last_notification > send_queue.dispatched_count
-                or (delivery.qos and session.waiting)
+                or (recipient.qos and session.waiting)
                 or (receiver := receivers.get(session.connection)) is None
             ):
                 return []
@@ -105,5 +114,5 @@ class DirectPublisher:
                 or inbox.size_bytes >= state.mailboxes.limit_bytes
             ):
                 return []
-            inboxes.append((inbox, delivery))
+            inboxes.append((inbox, recipient))
         return inboxes

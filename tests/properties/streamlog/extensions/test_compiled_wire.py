@@ -6,10 +6,12 @@ import tracemalloc
 from typing import Any
 
 import pytest
+from google.protobuf.message import DecodeError
 from hypothesis import example, given
 from hypothesis import strategies as st
 
 from streamlog.extensions import compiled_wire
+from streamlog.model.messaging.envelope import Envelope, decode_message
 from streamlog.protocols.mqtt import requests
 from streamlog.protocols.mqtt.packets import with_size_prefix
 from streamlog.protocols.nats import wire
@@ -102,6 +104,24 @@ def test_a_compiled_mqtt_packet_is_the_references(qos, version, properties, body
     assert packet == expected or (packet is None and edits)
 
 
+@given(st.text(max_size=3), st.none() | SIZED.map(lambda v: {"a": v * 4}), SIZED, BYTE_EDITS, TEXTS)
+@example("", None, bytes(1 << 14), [], b"")
+@example("a", None, b"", [], b"\x12\1b")
+def test_a_compiled_record_has_the_references_message(key, headers, body, edits, more):
+    record = Envelope("x", key, {"qos": 1}, headers).serialize_record(body) + more
+    record = bytes(edited(record, edits, None))
+
+    def decode(data):
+        try:
+            return decode_message(data)
+        except DecodeError:
+            return None
+
+    assert decode(record) == reference(decode, record)
+    if not (edits or more or headers or len(body) > 999):
+        assert CODEC.record_value(record, 400)[1] == body
+
+
 def test_the_compiled_code_declines_other_objects_and_leaks_nothing():
     commands = (
         resp.encode([b"XADD", b"key", bytes(99)], 2),
@@ -115,6 +135,8 @@ def test_the_compiled_code_declines_other_objects_and_leaks_nothing():
         for _ in range(rounds):
             results = [[function(each) for function in functions] for each in inputs]
         assert results[:4] == [[None] * 3] * 4
+        for _ in range(rounds):
+            assert CODEC.record_value(b"\x0a\1k\x12\2ab", 9) == (b"\x0a\1k", b"ab")
         gc.collect()
         return [sys.getrefcount(each) for each in inputs[1:]], tracemalloc.get_traced_memory()[0]
 

@@ -9,7 +9,6 @@ import pytest
 
 from streamlog.messaging.connection.mqtt import direct
 from streamlog.messaging.connection.mqtt.inbox import DeliveryInbox
-from streamlog.messaging.hub import subscriptions
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.transport.hub_client import HubClient
 from streamlog.model.access.entries import Quota
@@ -119,11 +118,13 @@ def test_a_persistent_session_gets_qos_0_directly_unless_it_is_offline(world, di
 
 @pytest.mark.parametrize("obstacle", ["shared", "expiry", "many"])
 def test_other_messages_take_the_hubs_path(world, direct_bodies, monkeypatch, obstacle):
-    monkeypatch.setattr(subscriptions, "UNSTORED_SUBSCRIPTIONS_MAX", 2)
+    monkeypatch.setattr(direct, "RECIPIENTS_MAX", 2)
     filters = {"shared": ["t", "$share/g/t"], "expiry": ["t"], "many": ["t"] * 3}[obstacle]
     subscribers = [world.mqtt(each) for each in filters]
-    world.mqtt().ask(publish(**{"message_expiry": 9} if obstacle == "expiry" else {}))
-    assert [each.next().body for each in subscribers] == [b"m"] * len(filters)
+    client = world.mqtt()
+    for _ in range(2):
+        client.ask(publish(**{"message_expiry": 9} if obstacle == "expiry" else {}))
+        assert [each.next().body for each in subscribers] == [b"m"] * len(filters)
     assert not direct_bodies
 
 

@@ -35,6 +35,8 @@ BATCH_LINGER_LOOP_TURNS: Final = 2
 The wait lets the next batch fill. The replies are written in the first turn, and the next entries
 of the quickest clients are read in the second.
 """
+RECREATIONS_MAX: Final = 20
+"""How often one batch creates its stream again, if other clients keep deleting it. The batch then fails."""
 
 AddResult = EntryId | StreamlogError
 
@@ -98,14 +100,17 @@ class RedisStreamWriter(BatchWriter[PendingAddition]):
     async def _store_batch(self, records: list[PendingAddition]) -> Refusals:
         if not self._waiting_batches:
             self._open_batch = []  # An idle writer must not keep its last entries.
-        try:
-            await self._append(records)
-        except StreamlogError as error:
-            if records := await _recreate_stream(records, error):
-                try:
-                    await self._append(records)
-                except StreamlogError as second_error:
-                    finish_additions(records, [second_error] * len(records))
+        recreation_count = 0
+        while records:
+            try:
+                await self._append(records)
+                break
+            except StreamlogError as error:
+                if error.reason is not Reason.UNKNOWN_TOPIC or recreation_count == RECREATIONS_MAX:
+                    finish_additions(records, [error] * len(records))
+                    break
+                recreation_count += 1
+                records = await _recreate_stream(records, error)
         for _ in range(BATCH_LINGER_LOOP_TURNS if len(records) > 1 else 0):
             await asyncio.sleep(0)
         return {}
@@ -166,13 +171,13 @@ async def trim_and_get_entry_ids(
 async def _recreate_stream(
     batch: list[PendingAddition], error: StreamlogError
 ) -> list[PendingAddition]:
-    """Recreate a stream if `error` says that it was deleted before a batch of XADDs was stored.
+    """Recreate a stream that was deleted before a batch of XADDs was stored.
 
     Return the entries to store again. The others fail, such as those that may not create the stream.
     """
     additions_to_retry = []
     for addition in batch:
-        if error.reason is not Reason.UNKNOWN_TOPIC or addition.create is None:
+        if addition.create is None:
             finish_additions([addition], [error])
             continue
         try:

@@ -7,6 +7,8 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from streamlog.messaging.connection.streams.streams import RedisStreams
+from streamlog.messaging.transport import stream_writer
+from streamlog.messaging.transport.stream import TopicStream
 from streamlog.model.access.entries import Quota
 from streamlog.protocols.redis import connection, fast_xadd, resp
 from streamlog.queues.topic_access import TopicAccess
@@ -119,6 +121,23 @@ def test_few_replies_wait_for_a_stream_that_does_not_answer(world, monkeypatch):
     assert world.redis().ask("XLEN b") <= 1 + 2 * 5
     may_append.set()
     assert len(client.take()) == 31
+
+
+@pytest.mark.parametrize("deletions", [3, 4])
+def test_an_entry_outlasts_several_deletions_of_its_stream(world, monkeypatch, deletions):
+    monkeypatch.setattr(stream_writer, "RECREATIONS_MAX", 3)
+    client, append, remaining = connect(world), TopicStream.append, [*range(deletions)]
+    cluster = world.parts(1).cluster
+
+    async def deleting(stream, request):
+        if remaining:
+            remaining.pop()
+            await cluster.delete_topic("a", topic_id=stream.topic.topic_id)
+        return await append(stream, request)
+
+    monkeypatch.setattr(TopicStream, "append", deleting)
+    reply = client.ask("XADD a * n 1")
+    assert offset(reply) == 0 if deletions == 3 else "was deleted" in str(reply)
 
 
 def test_a_defect_ends_only_its_connection(world, monkeypatch):

@@ -24,6 +24,7 @@ from random import Random
 from typing import Final
 
 from replication.types import interned_replica
+from streamlog.model.messaging import envelope
 
 FAILURES_MAX: Final = 5
 """The number of failures after which a run ends."""
@@ -151,7 +152,9 @@ def _feed(target: Target, seeds: range, until: float, progress: _Progress) -> No
 
 def _retained() -> tuple[int, int]:
     """Return the allocated blocks and resident MiB, without garbage and glibc's free memory."""
-    interned_replica.cache_clear()  # This cache is bounded, but large enough to look like a leak.
+    # These caches are bounded, but large enough to look like leaks.
+    interned_replica.cache_clear()
+    envelope._cached_envelope.cache_clear()  # noqa: SLF001
     gc.collect()
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)

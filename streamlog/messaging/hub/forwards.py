@@ -38,6 +38,7 @@ from streamlog.messaging.transport.hub_directory import (
     hub_of_destination,
     subscribers_binding,
 )
+from streamlog.messaging.transport.publish_order import refuse_after_refusal
 from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, BatchStamp, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
@@ -161,6 +162,11 @@ class HubForwards:
         """
         envelope = decode_message(record)[0]
         message = HubMessage(record)
+        if receipt and session.publish_order:
+            message.order, message.sequence = (
+                session.publish_order,
+                session.publish_order.allocate(),
+            )
         routes = route_message(self._node.topology, session.vhost, envelope, envelope.exchange)
         hub_routes = self._hubs_to_send_to_first(
             session, [route for route in routes if route.kind in HUB_KINDS], only
@@ -189,7 +195,7 @@ class HubForwards:
                     route, session.user, message, receipt.number if receipt else 0
                 )
             except StreamlogError as error:
-                self._record_refusal(route, receipt, error)
+                self._record_refusal(route, message, receipt, error)
 
     def _hubs_to_send_to_first(
         self, session: HubSession, hub_routes: list[CatalogBinding], retry_labels: tuple[str, ...]
@@ -219,8 +225,10 @@ class HubForwards:
     ) -> HubWork[None]:
         """Deliver a message to this hub's subscribers, or queue it for another destination.
 
-        Raises HUB_FULL.
+        Raises StreamlogError.
         """
+        if message.order and message.follows_refusal:
+            refuse_after_refusal(message.record)
         if destination.kind not in HUB_KINDS or hub_of_destination(destination) != self._rows.hub:
             self.save_and_register(
                 PendingForward(
@@ -261,7 +269,10 @@ class HubForwards:
                 )
             except StreamlogError as error:
                 self._record_refusal(
-                    subscribers_binding(hub, vhost), self._find_receipt(receipt_number), error
+                    subscribers_binding(hub, vhost),
+                    message,
+                    self._find_receipt(receipt_number),
+                    error,
                 )
 
     def _find_receipt(self, row_number: int) -> Qos2Receipt | HubTransaction | None:
@@ -287,6 +298,8 @@ class HubForwards:
                 publish=forward.message.record,
                 position=forward.message.central_position,
                 is_will=not forward.receipt,
+                publisher=order.publisher if (order := forward.message.order) else 0,
+                follows_refusal=forward.message.follows_refusal,
             )
             yield
         return request
@@ -325,6 +338,7 @@ class HubForwards:
             if index in refusals:
                 self._record_refusal(
                     CatalogBinding(forward.vhost, "", forward.kind, forward.destination),
+                    forward.message,
                     receipt,
                     refusals[index],
                 )
@@ -363,10 +377,13 @@ class HubForwards:
     def _record_refusal(
         self,
         destination: CatalogBinding,
+        message: HubMessage,
         receipt: Qos2Receipt | HubTransaction | None,
         error: StreamlogError,
     ) -> None:
         self._node.on_refused(destination, error)
+        if message.order:
+            message.order.note_refusal(message.sequence, message.record)
         if receipt:
             receipt.refusal = to_proto(error).SerializeToString(deterministic=True)
             self._rows.save(receipt)

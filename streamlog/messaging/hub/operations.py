@@ -16,6 +16,11 @@ from streamlog.messaging.hub.rows import (
 )
 from streamlog.messaging.hub.send_queues import NodeSendQueue
 from streamlog.messaging.hub.sessions import HubState
+from streamlog.messaging.transport.publish_order import (
+    PublishOrder,
+    is_resent_if_refused,
+    refuse_after_refusal,
+)
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.envelope import decode_message
@@ -40,8 +45,11 @@ def apply_batch(
         state.rows.save(last_batch)
         edit_count_before = -1
         response.position = state.rows.position + 1
+    refused_publishers = set[int]()
     for index, operation in enumerate(request.operations):
         try:
+            if operation.follows_refusal or operation.publisher in refused_publishers:
+                refuse_after_refusal(operation.publish or operation.accept.record)
             action = operation.WhichOneof("action")
             result = yield from (
                 _apply_publish(state, send_queue, operation)
@@ -50,6 +58,10 @@ def apply_batch(
             )
         except StreamlogError as error:
             response.results.add(index=index, error=to_proto(error))
+            if operation.publisher and is_resent_if_refused(
+                operation.publish or operation.accept.record
+            ):
+                refused_publishers.add(operation.publisher)
         else:
             if result:
                 response.results.add(index=index, **result)
@@ -147,6 +159,8 @@ def _apply_to_session(
             state.rows.save(delivery)
             return {"existed": True}
         case "accept":
+            if operation.publisher and session.publish_order is None:
+                session.publish_order = PublishOrder(session.number)
             yield from state.forwards.publish_exactly_once(session, operation.accept)
         case "release" if receipt := session.qos2_receipts.get(operation.release):
             state.forwards.delete_receipt(receipt)

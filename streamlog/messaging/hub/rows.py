@@ -18,6 +18,7 @@ from typing import Any, Final, TypeVar
 from sortedcontainers import SortedList
 
 from streamlog.messaging.catalog.state import CatalogState
+from streamlog.messaging.transport.publish_order import PublishOrder
 from streamlog.messaging.v1 import catalog_pb2, rows_pb2
 
 ROW_OVERHEAD_BYTES: Final = 400
@@ -65,6 +66,14 @@ class HubMessage(HubRow):
     """
     central_position: int = 0
     """The central hub's logical clock (`HubRows.position`) when it handled this message, or 0 if unknown."""
+    order: PublishOrder | None = None
+    sequence: int = 0
+    """For a message that the hub forwards for an MQTT 3 client, its place among the connection's messages."""
+
+    @property
+    def follows_refusal(self) -> bool:
+        """Whether an earlier message of the same MQTT 3 connection was refused."""
+        return self.order is not None and self.sequence > self.order.refused_sequence
 
     @property
     def size_bytes(self) -> int:
@@ -114,6 +123,8 @@ class HubSession(Mailbox):
     """The last packet id that was assigned. It is None after a failover or a restore."""
     last_notification: int = 0
     """The number of the last delivery that was queued for the connection, in its node's `NodeSendQueue`."""
+    publish_order: PublishOrder | None = None
+    """The order of the messages that the hub has accepted from the current connection, if it is MQTT 3."""
 
 
 @dataclass(slots=True, eq=False)

@@ -283,6 +283,7 @@ class HubState:
         )
         session.member = 0
         session.connection = 0
+        session.publish_order = None
         session.left_at_ms = self.rows.now_ms
         self.mailboxes.requeue_in_flight(session)
         self.rows.save(session)

@@ -19,6 +19,7 @@ from streamlog.messaging.catalog.leader import LEASE_LAPSED_S, MEMBER_TIMEOUT_S
 from streamlog.messaging.catalog.mirror import CatalogMirror
 from streamlog.messaging.transport.decoded_message import DecodedMessage
 from streamlog.messaging.transport.hub_directory import HubDirectory
+from streamlog.messaging.transport.publish_order import PublishOrder
 from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import retrying
@@ -127,8 +128,10 @@ class HubClient:
         self._clock = clock
         self._tasks = tasks
         self.connections: dict[int, NotificationReceiver] = {}
-        self.pending_operations: deque[tuple[pb.Operation, ResultCallback | None, float]] = deque()
-        """The unanswered operations, each with its callback and the time of its first attempt."""
+        self.pending_operations: deque[
+            tuple[pb.Operation, ResultCallback | None, float, PublishOrder | None, int]
+        ] = deque()
+        """The unanswered operations, each with the other arguments of its `submit`."""
         self.retained_fetch_slots = asyncio.Semaphore(RETAINED_FETCHES_MAX)
         self._batch_number = 0
         self._is_sending = False
@@ -145,14 +148,24 @@ class HubClient:
             self._tasks.start(self._poll_notifications(), "listen to the hub")
 
     def submit(
-        self, operation: pb.Operation, done: ResultCallback | None = None, since_ms: float = 0
+        self,
+        operation: pb.Operation,
+        done: ResultCallback | None = None,
+        since_ms: float = 0,
+        order: PublishOrder | None = None,
+        sequence: int = 0,
     ) -> None:
         """Queue an operation for the hub, and call `done` with its result once it is committed.
 
         Operations are applied in the order of their submission. For a repeated operation, `since_ms` is
-        the monotonic time of its first attempt.
+        the monotonic time of its first attempt. A message of an MQTT 3 client has its connection's
+        `order`, and its `sequence` number in that.
         """
-        self.pending_operations.append((operation, done, since_ms or self._clock.monotonic_ms()))
+        if order:
+            operation.publisher = order.publisher
+        self.pending_operations.append(
+            (operation, done, since_ms or self._clock.monotonic_ms(), order, sequence)
+        )
         if not self._is_sending:
             self._is_sending = True
             self._tasks.start(self._send_batches(), "send operations to the hub")
@@ -164,6 +177,8 @@ class HubClient:
         records: Sequence[bytes],
         done: Callable[[Refusals], None],
         connection: int = 0,
+        order: PublishOrder | None = None,
+        first_sequence: int = 0,
     ) -> None:
         """Send serialized records to this hub's subscribers, and then call `done` with any refusals.
 
@@ -186,9 +201,9 @@ class HubClient:
             connection=connection, vhost=to.vhost, user=user, is_retained=to.kind == RETAINED
         ).SerializeToString()
         now_ms = self._clock.monotonic_ms()
-        for record in records:
+        for sequence, record in enumerate(records, first_sequence):
             (operation := pb.Operation.FromString(fields)).publish = record
-            self.submit(operation, answered, now_ms)
+            self.submit(operation, answered, now_ms, order, sequence)
 
     async def forward_until_answered(self, request: pb.TellRequest) -> pb.TellResponse:
         """Send this client's hub a batch of messages from a hub on this node, retrying until answered."""
@@ -208,7 +223,11 @@ class HubClient:
         while self.pending_operations:
             batch = []
             remaining_bytes = BATCH_BYTES
-            for operation, _, first_attempt_ms in islice(self.pending_operations, BATCH_RECORDS):
+            for operation, _, first_attempt_ms, order, sequence in islice(
+                self.pending_operations, BATCH_RECORDS
+            ):
+                if order and sequence > order.refused_sequence:
+                    operation.follows_refusal = True
                 batch.append((operation, first_attempt_ms))
                 if (remaining_bytes := remaining_bytes - operation.ByteSize()) <= 0:
                     break
@@ -216,7 +235,10 @@ class HubClient:
             response = await self._send_until_answered(partial(self._build_batch_request, batch))
             results = {result.index: result for result in response.results}
             for index in range(response.taken):
-                if on_result := self.pending_operations.popleft()[1]:
+                operation, on_result, _, order, sequence = self.pending_operations.popleft()
+                if order and index in results and results[index].HasField("error"):
+                    order.note_refusal(sequence, operation.publish or operation.accept.record)
+                if on_result:
                     on_result(results.get(index, _EMPTY_RESULT))
         self._is_sending = False
 

@@ -27,7 +27,7 @@ from streamlog.transactions.v1 import transactions_pb2 as streamlog_dot_transact
 from streamlog.v1 import error_pb2 as streamlog_dot_v1_dot_error__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamlog/messaging/v1/hub.proto\x12\x16streamlog.messaging.v1\x1a!streamlog/messaging/v1/rows.proto\x1a,streamlog/transactions/v1/transactions.proto\x1a\x18streamlog/v1/error.proto\"c\n\x0bTellRequest\x12\x0e\n\x06member\x18\x01 \x01(\x06\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x04\x12\x35\n\noperations\x18\x03 \x03(\x0b\x32!.streamlog.messaging.v1.Operation\"\x9a\x05\n\tOperation\x12\x12\n\nconnection\x18\x01 \x01(\x04\x12\r\n\x05vhost\x18\x02 \x01(\t\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\x13\n\x0bis_repeated\x18\x04 \x01(\x08\x12\x10\n\x08position\x18\x11 \x01(\x04\x12\x0f\n\x07is_will\x18\x12 \x01(\x08\x12\x13\n\x0bis_retained\x18\x15 \x01(\x08\x12\x11\n\x07publish\x18\x05 \x01(\x0cH\x00\x12\x32\n\x07\x63onnect\x18\x06 \x01(\x0b\x32\x1f.streamlog.messaging.v1.ConnectH\x00\x12.\n\x05leave\x18\x07 \x01(\x0b\x32\x1d.streamlog.messaging.v1.LeaveH\x00\x12\x36\n\tsubscribe\x18\x08 \x01(\x0b\x32!.streamlog.messaging.v1.SubscribeH\x00\x12>\n\x0bunsubscribe\x18\t \x01(\x0b\x32\'.streamlog.messaging.v1.SubscriptionRowH\x00\x12\x30\n\x06\x61\x63\x63\x65pt\x18\n \x01(\x0b\x32\x1e.streamlog.messaging.v1.AcceptH\x00\x12\x11\n\x07release\x18\x0b \x01(\rH\x00\x12\x12\n\x08received\x18\x0c \x01(\rH\x00\x12\x10\n\x06\x66inish\x18\r \x01(\rH\x00\x12\x0f\n\x05\x63heck\x18\x0e \x01(\x08H\x00\x12\x30\n\x06\x63ommit\x18\x0f \x01(\x0b\x32\x1e.streamlog.messaging.v1.CommitH\x00\x12\x11\n\x07\x63ollect\x18\x10 \x01(\x04H\x00\x12\x10\n\x06invite\x18\x13 \x01(\x08H\x00\x12\x32\n\x04\x66ind\x18\x14 \x01(\x0b\x32\".streamlog.messaging.v1.SessionRowH\x00\x12\x0f\n\x05trial\x18\x16 \x01(\x0cH\x00\x42\x08\n\x06\x61\x63tion\"P\n\x06\x43ommit\x12\x14\n\x0c\x64\x65stinations\x18\x01 \x03(\t\x12\x30\n\x08messages\x18\x02 \x03(\x0b\x32\x1e.streamlog.messaging.v1.Routed\"n\n\x0cStageRequest\x12\x31\n\x06writer\x18\x01 \x01(\x0b\x32!.streamlog.transactions.v1.Writer\x12\r\n\x05vhost\x18\x02 \x01(\t\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\x0e\n\x06\x63ommit\x18\x04 \x01(\x0c\".\n\x06Routed\x12\x0e\n\x06record\x18\x01 \x01(\x0c\x12\x14\n\x0c\x64\x65stinations\x18\x02 \x03(\r\"\x8b\x01\n\x07\x43onnect\x12\x33\n\x07session\x18\x01 \x01(\x0b\x32\".streamlog.messaging.v1.SessionRow\x12\x13\n\x0b\x63lean_start\x18\x02 \x01(\x08\x12\x11\n\twaited_ms\x18\x03 \x01(\x04\x12\x10\n\x08may_wait\x18\x04 \x01(\x08\x12\x11\n\tis_spread\x18\x05 \x01(\x08\"d\n\x05Leave\x12\x11\n\tsend_will\x18\x01 \x01(\x08\x12\x15\n\x08\x65xpiry_s\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x16\n\tlast_copy\x18\x03 \x01(\x04H\x01\x88\x01\x01\x42\x0b\n\t_expiry_sB\x0c\n\n_last_copy\"\x9b\x01\n\tSubscribe\x12=\n\x0csubscription\x18\x01 \x01(\x0b\x32\'.streamlog.messaging.v1.SubscriptionRow\x12\x17\n\x0fretain_handling\x18\x02 \x01(\r\x12\x36\n\x08retained\x18\x03 \x01(\x0b\x32$.streamlog.messaging.v1.RetainedPage\"D\n\x13ReadRetainedRequest\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\t\"\x98\x01\n\x0cRetainedPage\x12\x34\n\x08messages\x18\x01 \x03(\x0b\x32\".streamlog.messaging.v1.MessageRow\x12\x31\n\x04rows\x18\x02 \x03(\x0b\x32#.streamlog.messaging.v1.RetainedRow\x12\x10\n\x08position\x18\x03 \x01(\x04\x12\r\n\x05\x61\x66ter\x18\x04 \x01(\t\":\n\x06\x41\x63\x63\x65pt\x12\x11\n\tpacket_id\x18\x01 \x01(\r\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x0e\n\x06record\x18\x03 \x01(\x0c\"`\n\x0cTellResponse\x12\r\n\x05taken\x18\x01 \x01(\r\x12/\n\x07results\x18\x02 \x03(\x0b\x32\x1e.streamlog.messaging.v1.Result\x12\x10\n\x08position\x18\x03 \x01(\x04\"\xa9\x01\n\x06Result\x12\r\n\x05index\x18\x01 \x01(\r\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x10\n\x08is_stale\x18\x03 \x01(\x08\x12\"\n\x05\x65rror\x18\x04 \x01(\x0b\x32\x13.streamlog.v1.Error\x12\x0e\n\x06number\x18\x05 \x01(\x04\x12\x10\n\x08is_early\x18\x06 \x01(\x08\x12\x14\n\x0cis_elsewhere\x18\x07 \x01(\x08\x12\x11\n\tguest_key\x18\x08 \x01(\x04\"3\n\rListenRequest\x12\x0e\n\x06member\x18\x01 \x01(\x06\x12\x12\n\ngeneration\x18\x02 \x01(\x04\"\x8d\x01\n\x0eListenResponse\x12\x14\n\x0c\x62\x65gins_again\x18\x01 \x01(\x08\x12\x34\n\x08messages\x18\x02 \x03(\x0b\x32\".streamlog.messaging.v1.MessageRow\x12/\n\x07notices\x18\x03 \x03(\x0b\x32\x1e.streamlog.messaging.v1.Notice\"\xc8\x01\n\x06Notice\x12\x12\n\nconnection\x18\x01 \x01(\x04\x12\x0f\n\x07message\x18\x02 \x01(\r\x12\x0c\n\x04\x63opy\x18\x03 \x01(\x04\x12\x0b\n\x03qos\x18\x04 \x01(\r\x12\x11\n\tpacket_id\x18\x05 \x01(\r\x12\x0e\n\x06retain\x18\x06 \x01(\x08\x12\x13\n\x0bis_repeated\x18\x07 \x01(\x08\x12\x13\n\x0bidentifiers\x18\x08 \x03(\r\x12\r\n\x05token\x18\t \x01(\x06\x12\"\n\x05\x65rror\x18\n \x01(\x0b\x32\x13.streamlog.v1.Error\"\x14\n\x12ReviewUsersRequestb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n streamlog/messaging/v1/hub.proto\x12\x16streamlog.messaging.v1\x1a!streamlog/messaging/v1/rows.proto\x1a,streamlog/transactions/v1/transactions.proto\x1a\x18streamlog/v1/error.proto\"c\n\x0bTellRequest\x12\x0e\n\x06member\x18\x01 \x01(\x06\x12\r\n\x05\x62\x61tch\x18\x02 \x01(\x04\x12\x35\n\noperations\x18\x03 \x03(\x0b\x32!.streamlog.messaging.v1.Operation\"\xc6\x05\n\tOperation\x12\x12\n\nconnection\x18\x01 \x01(\x04\x12\r\n\x05vhost\x18\x02 \x01(\t\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\x13\n\x0bis_repeated\x18\x04 \x01(\x08\x12\x10\n\x08position\x18\x11 \x01(\x04\x12\x0f\n\x07is_will\x18\x12 \x01(\x08\x12\x13\n\x0bis_retained\x18\x15 \x01(\x08\x12\x11\n\tpublisher\x18\x17 \x01(\x04\x12\x17\n\x0f\x66ollows_refusal\x18\x18 \x01(\x08\x12\x11\n\x07publish\x18\x05 \x01(\x0cH\x00\x12\x32\n\x07\x63onnect\x18\x06 \x01(\x0b\x32\x1f.streamlog.messaging.v1.ConnectH\x00\x12.\n\x05leave\x18\x07 \x01(\x0b\x32\x1d.streamlog.messaging.v1.LeaveH\x00\x12\x36\n\tsubscribe\x18\x08 \x01(\x0b\x32!.streamlog.messaging.v1.SubscribeH\x00\x12>\n\x0bunsubscribe\x18\t \x01(\x0b\x32\'.streamlog.messaging.v1.SubscriptionRowH\x00\x12\x30\n\x06\x61\x63\x63\x65pt\x18\n \x01(\x0b\x32\x1e.streamlog.messaging.v1.AcceptH\x00\x12\x11\n\x07release\x18\x0b \x01(\rH\x00\x12\x12\n\x08received\x18\x0c \x01(\rH\x00\x12\x10\n\x06\x66inish\x18\r \x01(\rH\x00\x12\x0f\n\x05\x63heck\x18\x0e \x01(\x08H\x00\x12\x30\n\x06\x63ommit\x18\x0f \x01(\x0b\x32\x1e.streamlog.messaging.v1.CommitH\x00\x12\x11\n\x07\x63ollect\x18\x10 \x01(\x04H\x00\x12\x10\n\x06invite\x18\x13 \x01(\x08H\x00\x12\x32\n\x04\x66ind\x18\x14 \x01(\x0b\x32\".streamlog.messaging.v1.SessionRowH\x00\x12\x0f\n\x05trial\x18\x16 \x01(\x0cH\x00\x42\x08\n\x06\x61\x63tion\"P\n\x06\x43ommit\x12\x14\n\x0c\x64\x65stinations\x18\x01 \x03(\t\x12\x30\n\x08messages\x18\x02 \x03(\x0b\x32\x1e.streamlog.messaging.v1.Routed\"n\n\x0cStageRequest\x12\x31\n\x06writer\x18\x01 \x01(\x0b\x32!.streamlog.transactions.v1.Writer\x12\r\n\x05vhost\x18\x02 \x01(\t\x12\x0c\n\x04user\x18\x03 \x01(\t\x12\x0e\n\x06\x63ommit\x18\x04 \x01(\x0c\".\n\x06Routed\x12\x0e\n\x06record\x18\x01 \x01(\x0c\x12\x14\n\x0c\x64\x65stinations\x18\x02 \x03(\r\"\x8b\x01\n\x07\x43onnect\x12\x33\n\x07session\x18\x01 \x01(\x0b\x32\".streamlog.messaging.v1.SessionRow\x12\x13\n\x0b\x63lean_start\x18\x02 \x01(\x08\x12\x11\n\twaited_ms\x18\x03 \x01(\x04\x12\x10\n\x08may_wait\x18\x04 \x01(\x08\x12\x11\n\tis_spread\x18\x05 \x01(\x08\"d\n\x05Leave\x12\x11\n\tsend_will\x18\x01 \x01(\x08\x12\x15\n\x08\x65xpiry_s\x18\x02 \x01(\rH\x00\x88\x01\x01\x12\x16\n\tlast_copy\x18\x03 \x01(\x04H\x01\x88\x01\x01\x42\x0b\n\t_expiry_sB\x0c\n\n_last_copy\"\x9b\x01\n\tSubscribe\x12=\n\x0csubscription\x18\x01 \x01(\x0b\x32\'.streamlog.messaging.v1.SubscriptionRow\x12\x17\n\x0fretain_handling\x18\x02 \x01(\r\x12\x36\n\x08retained\x18\x03 \x01(\x0b\x32$.streamlog.messaging.v1.RetainedPage\"D\n\x13ReadRetainedRequest\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x0f\n\x07pattern\x18\x02 \x01(\t\x12\r\n\x05\x61\x66ter\x18\x03 \x01(\t\"\x98\x01\n\x0cRetainedPage\x12\x34\n\x08messages\x18\x01 \x03(\x0b\x32\".streamlog.messaging.v1.MessageRow\x12\x31\n\x04rows\x18\x02 \x03(\x0b\x32#.streamlog.messaging.v1.RetainedRow\x12\x10\n\x08position\x18\x03 \x01(\x04\x12\r\n\x05\x61\x66ter\x18\x04 \x01(\t\":\n\x06\x41\x63\x63\x65pt\x12\x11\n\tpacket_id\x18\x01 \x01(\r\x12\r\n\x05token\x18\x02 \x01(\x06\x12\x0e\n\x06record\x18\x03 \x01(\x0c\"`\n\x0cTellResponse\x12\r\n\x05taken\x18\x01 \x01(\r\x12/\n\x07results\x18\x02 \x03(\x0b\x32\x1e.streamlog.messaging.v1.Result\x12\x10\n\x08position\x18\x03 \x01(\x04\"\xa9\x01\n\x06Result\x12\r\n\x05index\x18\x01 \x01(\r\x12\x0f\n\x07\x65xisted\x18\x02 \x01(\x08\x12\x10\n\x08is_stale\x18\x03 \x01(\x08\x12\"\n\x05\x65rror\x18\x04 \x01(\x0b\x32\x13.streamlog.v1.Error\x12\x0e\n\x06number\x18\x05 \x01(\x04\x12\x10\n\x08is_early\x18\x06 \x01(\x08\x12\x14\n\x0cis_elsewhere\x18\x07 \x01(\x08\x12\x11\n\tguest_key\x18\x08 \x01(\x04\"3\n\rListenRequest\x12\x0e\n\x06member\x18\x01 \x01(\x06\x12\x12\n\ngeneration\x18\x02 \x01(\x04\"\x8d\x01\n\x0eListenResponse\x12\x14\n\x0c\x62\x65gins_again\x18\x01 \x01(\x08\x12\x34\n\x08messages\x18\x02 \x03(\x0b\x32\".streamlog.messaging.v1.MessageRow\x12/\n\x07notices\x18\x03 \x03(\x0b\x32\x1e.streamlog.messaging.v1.Notice\"\xc8\x01\n\x06Notice\x12\x12\n\nconnection\x18\x01 \x01(\x04\x12\x0f\n\x07message\x18\x02 \x01(\r\x12\x0c\n\x04\x63opy\x18\x03 \x01(\x04\x12\x0b\n\x03qos\x18\x04 \x01(\r\x12\x11\n\tpacket_id\x18\x05 \x01(\r\x12\x0e\n\x06retain\x18\x06 \x01(\x08\x12\x13\n\x0bis_repeated\x18\x07 \x01(\x08\x12\x13\n\x0bidentifiers\x18\x08 \x03(\r\x12\r\n\x05token\x18\t \x01(\x06\x12\"\n\x05\x65rror\x18\n \x01(\x0b\x32\x13.streamlog.v1.Error\"\x14\n\x12ReviewUsersRequestb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,35 +37,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_TELLREQUEST']._serialized_start=167
   _globals['_TELLREQUEST']._serialized_end=266
   _globals['_OPERATION']._serialized_start=269
-  _globals['_OPERATION']._serialized_end=935
-  _globals['_COMMIT']._serialized_start=937
-  _globals['_COMMIT']._serialized_end=1017
-  _globals['_STAGEREQUEST']._serialized_start=1019
-  _globals['_STAGEREQUEST']._serialized_end=1129
-  _globals['_ROUTED']._serialized_start=1131
-  _globals['_ROUTED']._serialized_end=1177
-  _globals['_CONNECT']._serialized_start=1180
-  _globals['_CONNECT']._serialized_end=1319
-  _globals['_LEAVE']._serialized_start=1321
-  _globals['_LEAVE']._serialized_end=1421
-  _globals['_SUBSCRIBE']._serialized_start=1424
-  _globals['_SUBSCRIBE']._serialized_end=1579
-  _globals['_READRETAINEDREQUEST']._serialized_start=1581
-  _globals['_READRETAINEDREQUEST']._serialized_end=1649
-  _globals['_RETAINEDPAGE']._serialized_start=1652
-  _globals['_RETAINEDPAGE']._serialized_end=1804
-  _globals['_ACCEPT']._serialized_start=1806
-  _globals['_ACCEPT']._serialized_end=1864
-  _globals['_TELLRESPONSE']._serialized_start=1866
-  _globals['_TELLRESPONSE']._serialized_end=1962
-  _globals['_RESULT']._serialized_start=1965
-  _globals['_RESULT']._serialized_end=2134
-  _globals['_LISTENREQUEST']._serialized_start=2136
-  _globals['_LISTENREQUEST']._serialized_end=2187
-  _globals['_LISTENRESPONSE']._serialized_start=2190
-  _globals['_LISTENRESPONSE']._serialized_end=2331
-  _globals['_NOTICE']._serialized_start=2334
-  _globals['_NOTICE']._serialized_end=2534
-  _globals['_REVIEWUSERSREQUEST']._serialized_start=2536
-  _globals['_REVIEWUSERSREQUEST']._serialized_end=2556
+  _globals['_OPERATION']._serialized_end=979
+  _globals['_COMMIT']._serialized_start=981
+  _globals['_COMMIT']._serialized_end=1061
+  _globals['_STAGEREQUEST']._serialized_start=1063
+  _globals['_STAGEREQUEST']._serialized_end=1173
+  _globals['_ROUTED']._serialized_start=1175
+  _globals['_ROUTED']._serialized_end=1221
+  _globals['_CONNECT']._serialized_start=1224
+  _globals['_CONNECT']._serialized_end=1363
+  _globals['_LEAVE']._serialized_start=1365
+  _globals['_LEAVE']._serialized_end=1465
+  _globals['_SUBSCRIBE']._serialized_start=1468
+  _globals['_SUBSCRIBE']._serialized_end=1623
+  _globals['_READRETAINEDREQUEST']._serialized_start=1625
+  _globals['_READRETAINEDREQUEST']._serialized_end=1693
+  _globals['_RETAINEDPAGE']._serialized_start=1696
+  _globals['_RETAINEDPAGE']._serialized_end=1848
+  _globals['_ACCEPT']._serialized_start=1850
+  _globals['_ACCEPT']._serialized_end=1908
+  _globals['_TELLRESPONSE']._serialized_start=1910
+  _globals['_TELLRESPONSE']._serialized_end=2006
+  _globals['_RESULT']._serialized_start=2009
+  _globals['_RESULT']._serialized_end=2178
+  _globals['_LISTENREQUEST']._serialized_start=2180
+  _globals['_LISTENREQUEST']._serialized_end=2231
+  _globals['_LISTENRESPONSE']._serialized_start=2234
+  _globals['_LISTENRESPONSE']._serialized_end=2375
+  _globals['_NOTICE']._serialized_start=2378
+  _globals['_NOTICE']._serialized_end=2578
+  _globals['_REVIEWUSERSREQUEST']._serialized_start=2580
+  _globals['_REVIEWUSERSREQUEST']._serialized_end=2600
 # @@protoc_insertion_point(module_scope)

@@ -19,7 +19,7 @@ class TellRequest(_message.Message):
     def __init__(self, member: _Optional[int] = ..., batch: _Optional[int] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("connection", "vhost", "user", "is_repeated", "position", "is_will", "is_retained", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check", "commit", "collect", "invite", "find", "trial")
+    __slots__ = ("connection", "vhost", "user", "is_repeated", "position", "is_will", "is_retained", "publisher", "follows_refusal", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check", "commit", "collect", "invite", "find", "trial")
     CONNECTION_FIELD_NUMBER: _ClassVar[int]
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
@@ -27,6 +27,8 @@ class Operation(_message.Message):
     POSITION_FIELD_NUMBER: _ClassVar[int]
     IS_WILL_FIELD_NUMBER: _ClassVar[int]
     IS_RETAINED_FIELD_NUMBER: _ClassVar[int]
+    PUBLISHER_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWS_REFUSAL_FIELD_NUMBER: _ClassVar[int]
     PUBLISH_FIELD_NUMBER: _ClassVar[int]
     CONNECT_FIELD_NUMBER: _ClassVar[int]
     LEAVE_FIELD_NUMBER: _ClassVar[int]
@@ -49,6 +51,8 @@ class Operation(_message.Message):
     position: int
     is_will: bool
     is_retained: bool
+    publisher: int
+    follows_refusal: bool
     publish: bytes
     connect: Connect
     leave: Leave
@@ -64,7 +68,7 @@ class Operation(_message.Message):
     invite: bool
     find: _rows_pb2.SessionRow
     trial: bytes
-    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., position: _Optional[int] = ..., is_will: bool = ..., is_retained: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., collect: _Optional[int] = ..., invite: bool = ..., find: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., trial: _Optional[bytes] = ...) -> None: ...
+    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., position: _Optional[int] = ..., is_will: bool = ..., is_retained: bool = ..., publisher: _Optional[int] = ..., follows_refusal: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., collect: _Optional[int] = ..., invite: bool = ..., find: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., trial: _Optional[bytes] = ...) -> None: ...
 
 class Commit(_message.Message):
     __slots__ = ("destinations", "messages")

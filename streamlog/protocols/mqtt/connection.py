@@ -288,7 +288,13 @@ class MqttConnection(BaseMessagingConnection[MqttError]):
             envelope = to_envelope(self._client_id, flags, topic, properties)
             will = LastWill(envelope, body, properties.get("will_delay", 0))
         if self._encoder.version < 5:
-            return ConnectOptions(is_clean, 0 if is_clean else _UNLIMITED, V3_IN_FLIGHT_MAX, will)
+            return ConnectOptions(
+                is_clean,
+                0 if is_clean else _UNLIMITED,
+                V3_IN_FLIGHT_MAX,
+                will,
+                closes_at_refusal=True,
+            )
         return ConnectOptions(
             is_clean,
             connect_properties.get("session_expiry", 0),

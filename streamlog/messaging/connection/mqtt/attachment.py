@@ -18,6 +18,7 @@ from streamlog.messaging.hub.mailboxes import GUEST_PACKET_IDS
 from streamlog.messaging.hub.sessions import NEVER_EXPIRES
 from streamlog.messaging.transport.hub_client import HubClient, NotificationReceiver, ResultCallback
 from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
+from streamlog.messaging.transport.publish_order import PublishOrder
 from streamlog.messaging.transport.writers import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
@@ -53,6 +54,8 @@ class HubAttachment:
         session.
         """
         self.unanswered_bytes = 0
+        self.publish_order: PublishOrder | None = None
+        """The order of the connection's messages, if a refusal closes the connection."""
 
     async def connect(
         self, client: NotificationReceiver, row: SessionRow, *, clean_start: bool
@@ -212,7 +215,10 @@ class HubAttachment:
             on_result(result)
 
         self.add_unanswered_bytes(size_bytes)
-        hub_client.submit(operation, answered, first_attempt_ms)
+        order = self.publish_order if "accept" in operation_fields else None
+        hub_client.submit(
+            operation, answered, first_attempt_ms, order, order.allocate() if order else 0
+        )
         return operation
 
     def check_connected(self) -> None:

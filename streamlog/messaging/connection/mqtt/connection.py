@@ -22,6 +22,7 @@ from streamlog.messaging.hub.mailboxes import IN_FLIGHT_MAX, PACKET_ID_MAX
 from streamlog.messaging.transport.decoded_message import DecodedMessage
 from streamlog.messaging.transport.hub_client import HubClient
 from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
+from streamlog.messaging.transport.publish_order import PublishOrder
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.messaging.waiting import is_temporary_error, retrying
@@ -59,6 +60,8 @@ class ConnectOptions(NamedTuple):
     expiry_s: int = 0
     receive_max: int = 100
     will: LastWill | None = None
+    closes_at_refusal: bool = False
+    """Whether the adapter closes the connection when a message with QoS 1 or 2 is refused."""
 
 
 class SubscribeOptions(NamedTuple):
@@ -156,6 +159,8 @@ class HubConnection:
             lambda: unstored_limit.may_take(guard.user)
         )
         self._has_will = bool(will)
+        if options.closes_at_refusal:
+            self._attachment.publish_order = PublishOrder(self._attachment.connection_number)
         self._in_flight_max = min(options.receive_max, IN_FLIGHT_MAX)
         self.is_resumed = await self._attachment.connect(
             self, session_row, clean_start=options.clean_start

@@ -83,6 +83,8 @@ class PublishOutbox:
         def send() -> None:
             nonlocal unanswered_count
             unanswered_count = len(records if self._sends_via_home_hub else hubs)
+            order = self._attachment.publish_order
+            first_sequence = order.allocate(len(records)) if order else 0
             for destination in () if self._sends_via_home_hub else hubs:
                 hub_client = self._hub_clients[hub_of_destination(destination)]
                 connection_number = (
@@ -96,6 +98,8 @@ class PublishOutbox:
                     records,
                     partial(stored, destination),
                     connection_number,
+                    order,
+                    first_sequence,
                 )
             for index, record in enumerate(records if self._sends_via_home_hub else ()):
                 self._last_internal_packet_id = (
@@ -240,5 +244,7 @@ class PublishOutbox:
         )
         if accept_request is not None and accept_request.token == notification.token:
             del self.pending_exactly_once[notification.packet_id]
+            if (order := self._attachment.publish_order) and notification.HasField("error"):
+                order.note_refusal(0, accept_request.record)  # Whatever is unsent is later.
             for callback in callbacks:
                 callback(from_proto(notification.error) if notification.HasField("error") else None)

@@ -7,6 +7,7 @@ import pytest
 from streamlog.messaging.messaging import MessagingRuntime
 from streamlog.protocols.mqtt import packets
 from tests.support.simulated.amqp_world import message
+from tests.support.simulated.devices import hub_state
 from tests.support.simulated.mqtt_world import (
     GOODBYE,
     connect,
@@ -41,6 +42,20 @@ def test_a_message_that_a_queue_refuses_is_not_acknowledged_as_a_success(world, 
     assert world.mqtt(version=4).ask(publish(version=4) + publish("other", version=4)) is None
     (closed,) = (each for each in caplog.records if each.msg == "mqtt_connection_closed")
     assert "a QoS 1 message was refused" in closed.reason
+
+
+@pytest.mark.parametrize(("version", "delivered"), [(4, []), (5, [b"later"])])
+def test_only_an_old_client_has_the_messages_behind_a_refused_one_refused(
+    world, version, delivered
+):
+    assert world.mqtt().ask(publish("other", retain=True)).code == 0
+    hub_state(world).retained.memory.limit = 1
+    subscriber = world.mqtt("t")
+    world.mqtt(version=version).send(
+        publish(retain=True, version=version) + publish(body=b"later", packet_id=2, version=version)
+    )
+    world.run(1)
+    assert [each.body for each in subscriber.received] == delivered
 
 
 def test_user_properties_survive_and_do_not_route(world):

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Protocol
 
-from benchmarks.groups.members import MemberProcess
+from benchmarks.groups.members import COMMITS_WARM_UP_S, MemberProcess
 from benchmarks.groups.reading import Change, Reading
 from benchmarks.processes import cpu_seconds
 
@@ -215,8 +215,9 @@ async def measure_changes(
                 watch.reading.gone(f"{member.name}-0")
                 await gone(what, change)
         if plan.commits_s:
-            nodes_cpu_s = cpu_seconds(plan.node_pids)
             await crowd.say(f"commit {plan.commits_s}")
+            await asyncio.sleep(COMMITS_WARM_UP_S)  # The members do not count these commits.
+            nodes_cpu_s = cpu_seconds(plan.node_pids)
             await watch.all_committed(plan.members, plan.within_s)
             commits = sum(count for count, _, _ in watch.committed)
             figures.commits_per_s = commits / plan.commits_s

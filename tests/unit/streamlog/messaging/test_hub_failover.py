@@ -4,6 +4,8 @@ import pytest
 
 from streamlog.messaging.hub.forwards import HubForwards
 from streamlog.messaging.session import ConnectOptions
+from streamlog.messaging.transport.hub_client import HubClient
+from streamlog.partitions.leader_calls import leader_unavailable_error
 from tests.support.simulated.devices import Device, home_of, hub_node, will
 from tests.support.simulated.messaging_world import numbered
 from tests.support.simulated.queue_world import values
@@ -41,6 +43,24 @@ def test_a_connection_sees_nothing_twice_and_a_dead_nodes_will_once(three):
     device.subscribe()
     assert (device.drain(), device.ended) == ([*numbered(2, 5), b"gone", b"3"], [])
     assert Device(three, "doomed", other).client.is_resumed
+
+
+def test_a_delivery_arrives_although_the_hubs_answer_was_lost(three, monkeypatch):
+    device, call, lost = Device(three, node=hub_and_another(three)[1]), HubClient.call, []
+    device.subscribe()
+
+    async def lose_first_delivery(hub_client, method, *rest):
+        response = await call(hub_client, method, *rest)
+        if method == "ListenToHub" and response.messages and not lost:
+            lost.append(response)
+            raise leader_unavailable_error("the answer was lost")
+        return response
+
+    monkeypatch.setattr(HubClient, "call", lose_first_delivery)
+    device.publish(b"1")  # The call that is already waiting may fetch this one.
+    three.run(1)
+    device.publish(b"2")
+    assert (device.drain(1), len(lost)) == ([b"1", b"2"], 1)
 
 
 def test_qos_2_is_stored_once_if_the_hub_dies_just_after_forwarding_it(three, monkeypatch):

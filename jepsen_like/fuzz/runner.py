@@ -154,7 +154,7 @@ def _retained() -> tuple[int, int]:
     """Return the allocated blocks and resident MiB, without garbage and glibc's free memory."""
     # These caches are bounded, but large enough to look like leaks.
     interned_replica.cache_clear()
-    envelope._cached_envelope.cache_clear()  # noqa: SLF001
+    envelope.forget_cached_envelopes()
     gc.collect()
     if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
         trim(0)

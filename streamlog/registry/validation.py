@@ -73,7 +73,7 @@ class _Violation(NamedTuple):
     index_: int
     part: RecordPart
     problem: str
-    """What is wrong with the key or value, worded to follow "its key" or "its value" in the error message."""
+    """The fault of the key or value, worded to follow "its key" or "its value" in the error message."""
     schema_id: int | None = None
     field: str = ""
 

@@ -84,15 +84,13 @@ class FlowControl:
 
         Pass a negative number once they are stored.
         """
-        if added_bytes < 0 or not self.unstored_bytes:
+        if self.unstored_bytes + added_bytes and (added_bytes < 0 or not self.unstored_bytes):
             self._last_progress_s = self._monotonic_s()
         self.unstored_bytes += added_bytes
 
     def hold_unstored_bytes(self, added_bytes: int) -> None:
         """Count bytes like `add_unstored_bytes`, and also against the user's share of the node's limit."""
-        if self.unstored_bytes + added_bytes and (added_bytes < 0 or not self.unstored_bytes):
-            self._last_progress_s = self._monotonic_s()
-        self.unstored_bytes += added_bytes
+        self.add_unstored_bytes(added_bytes)
         self._node_limit.take(self._guard.user, added_bytes)
         if added_bytes < 0:
             self._core.destinations.changes.notify_soon()

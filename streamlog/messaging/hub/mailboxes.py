@@ -115,8 +115,7 @@ class HubMailboxes:
         elif (is_checked and self.refuses_when_full) or not self._why_full(
             mailbox, copy.size_bytes + (0 if message.copy_count else message.size_bytes)
         ):
-            self._save_and_register(copy)
-            yield from self.send_waiting(mailbox)
+            yield from self.store_and_send(copy)
         else:
             self.count_dropped(mailbox, 1)
 

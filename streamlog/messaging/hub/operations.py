@@ -204,5 +204,5 @@ def _apply_to_session(
 
 def _needs_commit(record: bytes) -> bool:
     """Return whether a publish must be committed, because it is retained or has QoS 1 or 2."""
-    properties = decode_message(record)[0].properties
-    return bool(properties.get("qos", 1) or properties.get("retain"))
+    envelope = decode_message(record)[0]
+    return bool(envelope.qos or envelope.properties.get("retain"))

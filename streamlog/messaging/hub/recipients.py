@@ -88,7 +88,7 @@ class RecipientFinder:
         """
         cache = self._cache  # If `forget` replaces it meanwhile, nobody sees this answer.
         properties = envelope.properties
-        qos = int(properties.get("qos", 1))
+        qos = envelope.qos
         retain = bool(properties.get("retain"))
         publisher = user, properties.get("client_id")
         by_mailbox: dict[HubSession | SharedSubscription, Recipient] = {}

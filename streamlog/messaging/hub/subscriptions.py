@@ -265,7 +265,7 @@ class HubSubscriptions:
         )
         routing_key = envelope.routing_key
         properties = envelope.properties
-        qos = int(properties.get("qos", 1))
+        qos = envelope.qos
         retain = bool(properties.get("retain"))
         if (
             "expiration" in properties

@@ -40,7 +40,7 @@ class PublishOrder:
 
 def is_resent_if_refused(record: bytes) -> bool:
     """Return whether a serialized message has QoS 1 or 2."""
-    return bool(decode_message(record)[0].properties.get("qos", 1))
+    return bool(decode_message(record)[0].qos)
 
 
 def refuse_after_refusal(record: bytes) -> None:

@@ -64,7 +64,7 @@ class AccessRule:
     quota_kind: QuotaKind = QuotaKind.CALL
     callers: AllowedCallers = AllowedCallers.USERS
     queue_action: str = ""
-    """What the method does to a queue, as a verb such as "create", or "" if it uses no queue.
+    """The verb for the method's action on a queue, such as "create", or "" if it uses no queue.
 
     A permission error names this action, because these methods need a permission on a group resource,
     which users do not expect.

@@ -109,6 +109,11 @@ class Envelope:
     _encoded: bytes | None = field(default=None, init=False, repr=False, compare=False)
     _lower_case_headers: Table | None = field(default=None, init=False, repr=False, compare=False)
 
+    @property
+    def qos(self) -> int:
+        """The message's QoS for MQTT subscribers. It is 1 if the message came from another protocol."""
+        return int(self.properties.get("qos", 1))
+
     def lower_case_headers(self) -> Table:
         """Return the headers by their names in lower case."""
         if self._lower_case_headers is None:
@@ -119,15 +124,16 @@ class Envelope:
 
     def serialize_record(self, body: bytes) -> bytes:
         """Return the serialized Record of the message with this body."""
-        if self._encoded is None:
-            self._encoded = self._record_without_body().SerializeToString()
-        return self._encoded + Record(value=body).SerializeToString()
+        return (self._encoded or self._encode()) + Record(value=body).SerializeToString()
 
     def record_bytes(self, body: bytes) -> int:
         """Return the size of the serialized Record with this body, to within a few bytes."""
-        if self._encoded is None:
-            self._encoded = self._record_without_body().SerializeToString()
-        return len(self._encoded) + len(body)
+        return len(self._encoded or self._encode()) + len(body)
+
+    def _encode(self) -> bytes:
+        """Serialize the Record without its body, and keep the result."""
+        self._encoded = self._record_without_body().SerializeToString()
+        return self._encoded
 
     def _record_without_body(self) -> Record:
         record = Record(key=to_bytes(self.routing_key) or None)
@@ -209,6 +215,11 @@ def decode_message(encoded_record: bytes) -> tuple[Envelope, bytes]:
         return Envelope.from_record(record), body
     record.ClearField("value")
     return _cached_envelope(record.SerializeToString()), body
+
+
+def forget_cached_envelopes() -> None:
+    """Empty the cache of `decode_message`, so that a search for leaks does not count it."""
+    _cached_envelope.cache_clear()
 
 
 @lru_cache(maxsize=4_096)

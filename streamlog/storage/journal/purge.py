@@ -129,7 +129,7 @@ class JournalPurger:
 
     @property
     def waiting_for(self) -> str | None:
-        """What the running erasure of old journal frames is waiting for, or None if none is running."""
+        """The step that the running erasure of old journal frames is waiting for, or None if none is running."""
         if self._step is not None and self._disk_is_full():
             return f"{self._step}, and the disk is full"
         return self._step

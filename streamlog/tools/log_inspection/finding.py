@@ -60,7 +60,7 @@ class FileFinding:
     what: str
     verdict: FileCheckStatus = FileCheckStatus.OK
     next_step: str | None = None
-    """What the operator should do about the file. Invariant: it is set whenever the file is damaged."""
+    """The advice to the operator about the file. Invariant: it is set whenever the file is damaged."""
 
 
 class FileFindings(list[FileFinding]):

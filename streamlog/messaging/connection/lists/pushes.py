@@ -50,8 +50,7 @@ class ListPushes:
         records = list(map(self._envelope.serialize_record, elements))
         self._queues.guard.charge_quota(QuotaKind.PRODUCE, size_bytes := sum(map(len, records)))
         memory_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES * len(records)
-        self._flow.add_unstored_bytes(memory_bytes)
-        self._destinations.unstored_bytes.take(self._queues.guard.user, memory_bytes)
+        self._flow.hold_unstored_bytes(memory_bytes)
         self._destinations.counters["published"] += len(records)
         if name not in self._waiting:
             self._waiting[name] = deque()
@@ -80,10 +79,8 @@ class ListPushes:
             except StreamlogError as error:
                 list_length, refusals = 0, dict.fromkeys(range(len(records)), error)
             _complete_pushes(pushes, list_length, len(records) - len(refusals), refusals)
-            self._flow.add_unstored_bytes(-memory_bytes)
-            self._destinations.unstored_bytes.release(self._queues.guard.user, memory_bytes)
+            self._flow.hold_unstored_bytes(-memory_bytes)
             self._destinations.counters["refused"] += len(refusals)
-            self._destinations.changes.notify_soon()
         del self._waiting[name]
 
     async def _store_batch(

@@ -38,7 +38,7 @@ from streamlog.messaging.transport.hub_directory import (
     hub_of_destination,
     subscribers_binding,
 )
-from streamlog.messaging.transport.publish_order import refuse_after_refusal
+from streamlog.messaging.transport.publish_order import is_resent_if_refused, refuse_after_refusal
 from streamlog.messaging.transport.writers import BATCH_BYTES, BATCH_RECORDS, BatchStamp, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
@@ -84,6 +84,8 @@ class HubForwards:
         """The destinations in `by_destination` for which no sending task has been started yet."""
         self._retained_in_flight = Counter[tuple[str, str, str]]()
         """How many messages of each session wait to go through the central hub, by session name."""
+        self._by_publisher: dict[int, dict[PendingForward, None]] = {}
+        """The forwards of each MQTT 3 connection, by `HubMessage.publisher`."""
 
     def register_row(self, row: Qos2Receipt | PendingForward) -> None:
         """Index a stored `Qos2Receipt` or `PendingForward`, and count its memory against its user."""
@@ -109,10 +111,14 @@ class HubForwards:
             self.new_destinations.append(destination)
         self.by_destination[destination].append(row)
         self.memory.take(row.user, row.message.size_bytes)
+        if row.message.publisher:
+            self._by_publisher.setdefault(row.message.publisher, {})[row] = None
         if receipt := self._find_receipt(row.receipt):
             receipt.forwards += 1
 
-    def publish_exactly_once(self, session: HubSession, accept_request: pb.Accept) -> HubWork[None]:
+    def publish_exactly_once(
+        self, session: HubSession, accept_request: pb.Accept, *, closes_at_refusal: bool
+    ) -> HubWork[None]:
         """Publish a QoS 2 message, unless its packet id shows it to be a duplicate. Raises HUB_FULL.
 
         After a refusal, a client may repeat the message, or use the packet id for another message. A
@@ -131,9 +137,11 @@ class HubForwards:
             self.save_and_register(
                 receipt := Qos2Receipt(session, accept_request.packet_id, checksum)
             )
-            yield from self.publish(
-                session, accept_request.record, receipt, refused_destination_labels
-            )
+            message = HubMessage(accept_request.record)
+            if closes_at_refusal:
+                message.publisher = session.connection_id
+                message.follows_refusal = session.has_refusal
+            yield from self.publish(session, message, receipt, refused_destination_labels)
         receipt.token = accept_request.token
         self._notify_publisher_if_stored(receipt)
 
@@ -151,7 +159,7 @@ class HubForwards:
     def publish(
         self,
         session: HubSession,
-        record: bytes,
+        message: HubMessage,
         receipt: Qos2Receipt | None,
         only: tuple[str, ...] = (),
     ) -> HubWork[None]:
@@ -160,13 +168,7 @@ class HubForwards:
         `receipt` is None for a will. If `only` is not empty, it has the labels of the only destinations
         to use.
         """
-        envelope = decode_message(record)[0]
-        message = HubMessage(record)
-        if receipt and session.publish_order:
-            message.order, message.sequence = (
-                session.publish_order,
-                session.publish_order.allocate(),
-            )
+        envelope = decode_message(message.record)[0]
         routes = route_message(self._node.topology, session.vhost, envelope, envelope.exchange)
         hub_routes = self._hubs_to_send_to_first(
             session, [route for route in routes if route.kind in HUB_KINDS], only
@@ -195,7 +197,7 @@ class HubForwards:
                     route, session.user, message, receipt.number if receipt else 0
                 )
             except StreamlogError as error:
-                self._record_refusal(route, message, receipt, error)
+                self._record_refusal(route, message, receipt.number if receipt else 0, error)
 
     def _hubs_to_send_to_first(
         self, session: HubSession, hub_routes: list[CatalogBinding], retry_labels: tuple[str, ...]
@@ -227,7 +229,7 @@ class HubForwards:
 
         Raises StreamlogError.
         """
-        if message.order and message.follows_refusal:
+        if message.follows_refusal:
             refuse_after_refusal(message.record)
         if destination.kind not in HUB_KINDS or hub_of_destination(destination) != self._rows.hub:
             self.save_and_register(
@@ -271,7 +273,7 @@ class HubForwards:
                 self._record_refusal(
                     subscribers_binding(hub, vhost),
                     message,
-                    self._find_receipt(receipt_number),
+                    receipt_number,
                     error,
                 )
 
@@ -298,7 +300,7 @@ class HubForwards:
                 publish=forward.message.record,
                 position=forward.message.central_position,
                 is_will=not forward.receipt,
-                publisher=order.publisher if (order := forward.message.order) else 0,
+                publisher=forward.message.publisher,
                 follows_refusal=forward.message.follows_refusal,
             )
             yield
@@ -339,7 +341,7 @@ class HubForwards:
                 self._record_refusal(
                     CatalogBinding(forward.vhost, "", forward.kind, forward.destination),
                     forward.message,
-                    receipt,
+                    forward.receipt,
                     refusals[index],
                 )
             elif forward.kind == RETAINED:
@@ -353,6 +355,10 @@ class HubForwards:
                 ] -= 1
                 if not self._retained_in_flight[retained_key]:
                     del self._retained_in_flight[retained_key]
+            if publisher := forward.message.publisher:
+                del self._by_publisher[publisher][forward]
+                if not self._by_publisher[publisher]:
+                    del self._by_publisher[publisher]
             self._rows.delete(forward)
             self.memory.release(forward.user, forward.message.size_bytes)
             if receipt:
@@ -378,18 +384,37 @@ class HubForwards:
         self,
         destination: CatalogBinding,
         message: HubMessage,
-        receipt: Qos2Receipt | HubTransaction | None,
+        receipt_number: int,
         error: StreamlogError,
     ) -> None:
         self._node.on_refused(destination, error)
-        if message.order:
-            message.order.note_refusal(message.sequence, message.record)
+        receipt = self._find_receipt(receipt_number)
+        if (
+            message.publisher
+            and not message.follows_refusal
+            and is_resent_if_refused(message.record)
+        ):
+            self._hold_back_later_messages(message.publisher, receipt_number)
         if receipt:
             receipt.refusal = to_proto(error).SerializeToString(deterministic=True)
             self._rows.save(receipt)
         if isinstance(receipt, Qos2Receipt):
             receipt.refused += (destination.destination_label,)
             self._rows.set_timer(receipt, self._rows.now_ms + REFUSED_RECEIPT_KEPT_MS)
+
+    def _hold_back_later_messages(self, publisher: int, receipt_number: int) -> None:
+        """Store that an MQTT 3 connection's messages after this refused one must be refused too.
+
+        Receipts are numbered in the order of their messages.
+        """
+        for forward in self._by_publisher.get(publisher, ()):
+            if forward.receipt > receipt_number and not forward.message.follows_refusal:
+                forward.message.follows_refusal = True
+                self._rows.save(forward.message)
+        receipt = self._find_receipt(receipt_number)
+        if isinstance(receipt, Qos2Receipt) and receipt.session.connection_id == publisher:
+            receipt.session.has_refusal = True
+            self._rows.save(receipt.session)
 
     def _notify_publisher_if_stored(self, receipt: Qos2Receipt) -> None:
         if receipt.token and not receipt.forwards:

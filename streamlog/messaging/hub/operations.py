@@ -17,7 +17,6 @@ from streamlog.messaging.hub.rows import (
 from streamlog.messaging.hub.send_queues import NodeSendQueue
 from streamlog.messaging.hub.sessions import HubState
 from streamlog.messaging.transport.publish_order import (
-    PublishOrder,
     is_resent_if_refused,
     refuse_after_refusal,
 )
@@ -159,9 +158,9 @@ def _apply_to_session(
             state.rows.save(delivery)
             return {"existed": True}
         case "accept":
-            if operation.publisher and session.publish_order is None:
-                session.publish_order = PublishOrder(session.number)
-            yield from state.forwards.publish_exactly_once(session, operation.accept)
+            yield from state.forwards.publish_exactly_once(
+                session, operation.accept, closes_at_refusal=bool(operation.publisher)
+            )
         case "release" if receipt := session.qos2_receipts.get(operation.release):
             state.forwards.delete_receipt(receipt)
             return {"existed": not receipt.refused}  # Some clients release a refused message, too.

@@ -18,7 +18,6 @@ from typing import Any, Final, TypeVar
 from sortedcontainers import SortedList
 
 from streamlog.messaging.catalog.state import CatalogState
-from streamlog.messaging.transport.publish_order import PublishOrder
 from streamlog.messaging.v1 import catalog_pb2, rows_pb2
 
 ROW_OVERHEAD_BYTES: Final = 400
@@ -66,14 +65,8 @@ class HubMessage(HubRow):
     """
     central_position: int = 0
     """The central hub's logical clock (`HubRows.position`) when it handled this message, or 0 if unknown."""
-    order: PublishOrder | None = None
-    sequence: int = 0
-    """For a message that the hub forwards for an MQTT 3 client, its place among the connection's messages."""
-
-    @property
-    def follows_refusal(self) -> bool:
-        """Whether an earlier message of the same MQTT 3 connection was refused."""
-        return self.order is not None and self.sequence > self.order.refused_sequence
+    publisher: int = 0
+    follows_refusal: bool = False
 
     @property
     def size_bytes(self) -> int:
@@ -112,6 +105,7 @@ class HubSession(Mailbox):
     will_delay_s: int = 0
     guest_key: int = 0
     ticket: int = 0
+    has_refusal: bool = False
     subscriptions: dict[tuple[str, str], HubSubscription] = field(default_factory=dict)
     shared_subscriptions: dict[SharedSubscription, HubSubscription] = field(default_factory=dict)
     qos2_receipts: dict[int, Qos2Receipt] = field(default_factory=dict)
@@ -123,8 +117,11 @@ class HubSession(Mailbox):
     """The last packet id that was assigned. It is None after a failover or a restore."""
     last_notification: int = 0
     """The number of the last delivery that was queued for the connection, in its node's `NodeSendQueue`."""
-    publish_order: PublishOrder | None = None
-    """The order of the messages that the hub has accepted from the current connection, if it is MQTT 3."""
+
+    @property
+    def connection_id(self) -> int:
+        """A number that tells the current connection from those of all nodes."""
+        return self.member ^ self.connection
 
 
 @dataclass(slots=True, eq=False)

@@ -16,6 +16,7 @@ from streamlog.messaging.hub.forwards import HubForwards
 from streamlog.messaging.hub.mailboxes import PACKET_ID_MAX
 from streamlog.messaging.hub.rows import (
     ROW_OVERHEAD_BYTES,
+    HubMessage,
     HubRetainedMessage,
     HubRow,
     HubRows,
@@ -283,7 +284,7 @@ class HubState:
         )
         session.member = 0
         session.connection = 0
-        session.publish_order = None
+        session.has_refusal = False
         session.left_at_ms = self.rows.now_ms
         self.mailboxes.requeue_in_flight(session)
         self.rows.save(session)
@@ -296,7 +297,7 @@ class HubState:
     def _publish_will(self, session: HubSession) -> HubWork[None]:
         if will := session.will:
             self.set_will(session, b"")
-            yield from self.forwards.publish(session, will, None)
+            yield from self.forwards.publish(session, HubMessage(will), None)
 
     def handle_due_row(self, row: HubRow) -> HubWork[None]:
         """Handle a row whose timer is due, such as a will, an expired session or an expired message."""

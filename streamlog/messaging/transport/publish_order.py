@@ -18,8 +18,8 @@ from streamlog.partitions.leader_calls import leader_unavailable_error
 class PublishOrder:
     """Numbers the messages of one MQTT 3 connection, and remembers the first that was refused.
 
-    The connection's node has one for the messages that it has yet to send. The session's hub has another
-    for those that it has yet to deliver or forward. Both are only in memory.
+    It covers the messages that the connection's node has yet to send. The session's hub stores the same
+    knowledge for those that it has yet to forward, so that a failover keeps their order.
     """
 
     publisher: int

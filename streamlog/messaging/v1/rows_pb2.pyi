@@ -34,15 +34,19 @@ class Row(_message.Message):
     def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ..., commit: _Optional[_Union[CommitRow, _Mapping]] = ..., chunk: _Optional[_Union[ChunkRow, _Mapping]] = ..., spread: _Optional[_Union[SpreadRow, _Mapping]] = ...) -> None: ...
 
 class MessageRow(_message.Message):
-    __slots__ = ("record", "expires_at_ms")
+    __slots__ = ("record", "expires_at_ms", "publisher", "follows_refusal")
     RECORD_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    PUBLISHER_FIELD_NUMBER: _ClassVar[int]
+    FOLLOWS_REFUSAL_FIELD_NUMBER: _ClassVar[int]
     record: bytes
     expires_at_ms: int
-    def __init__(self, record: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
+    publisher: int
+    follows_refusal: bool
+    def __init__(self, record: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ..., publisher: _Optional[int] = ..., follows_refusal: bool = ...) -> None: ...
 
 class SessionRow(_message.Message):
-    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "guest_key", "ticket", "restored_to")
+    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "guest_key", "ticket", "has_refusal", "restored_to")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -58,6 +62,7 @@ class SessionRow(_message.Message):
     DROPPED_FIELD_NUMBER: _ClassVar[int]
     GUEST_KEY_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
+    HAS_REFUSAL_FIELD_NUMBER: _ClassVar[int]
     RESTORED_TO_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     user: str
@@ -74,8 +79,9 @@ class SessionRow(_message.Message):
     dropped: int
     guest_key: int
     ticket: int
+    has_refusal: bool
     restored_to: int
-    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., guest_key: _Optional[int] = ..., ticket: _Optional[int] = ..., restored_to: _Optional[int] = ...) -> None: ...
+    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., guest_key: _Optional[int] = ..., ticket: _Optional[int] = ..., has_refusal: bool = ..., restored_to: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("vhost", "user", "name", "pattern", "dropped", "restored_to")

@@ -7,9 +7,9 @@ from streamlog.messaging.hub.subscriptions import HubSubscriptions
 from streamlog.messaging.transport import hub_client
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import decode_message
-from tests.support.simulated.devices import envelope
+from tests.support.simulated.devices import envelope, home_of, hub_node
 from tests.support.simulated.sharing import is_shared
-from tests.unit.streamlog.messaging.test_spread_sessions import at, subscribers
+from tests.unit.streamlog.messaging.test_spread_sessions import HUBS, at, hold, subscribers
 
 pytestmark = pytest.mark.usefixtures("shared_cluster")
 
@@ -94,3 +94,29 @@ def test_a_message_that_is_not_sent_again_holds_nothing_up(
     sender = at(world, 1, "sender", closes_at_refusal=closes_at_refusal)
     publish_at_once(sender, [(b"1", {"qos": qos}), (b"2", {})])
     assert receiver.drain() == [b"2"]
+
+
+@pytest.mark.usefixtures("own_cluster")
+@pytest.mark.parametrize("held_body", [b"1", b"2"])
+def test_the_order_outlives_the_hub_of_the_publisher(world, monkeypatch, refuse_once, held_body):
+    """The hub's node dies just before it learns of the refusal, or just afterwards."""
+    monkeypatch.setattr(forwards, "BATCH_RECORDS", 1)
+    home_of(world)
+    home = next(hub for hub in HUBS if hub_node(world, hub) not in (1, hub_node(world)))
+    other = next(hub for hub in HUBS if hub_node(world, hub) == 1)
+    (receiver := at(world, other)).subscribe()
+    sender = at(world, home, "sender", closes_at_refusal=True)
+    refuse_once(other)
+
+    def forwards_the_body(_hub, method, request):
+        records = [each.publish for each in request.operations] if method == "TellHub" else []
+        return any(each and decode_message(each)[1] == held_body for each in records)
+
+    held = hold(monkeypatch, forwards_the_body)
+    sender.send(*BODIES, qos=2)
+    world.run(0.5)
+    sender.drop()
+    world.kill(hub_node(world, home))
+    held.clear()
+    world.run(6)
+    assert receiver.drain() == [b"0"]

@@ -113,6 +113,7 @@ MQTT_COUNTED: Final = (
     "hub killed",
     "forwarded between hubs",
     "guest attached",
+    "nearby guest attached",
     "session kept after spreading",
     "node stranded",
     "rows from a snapshot",

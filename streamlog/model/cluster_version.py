@@ -38,6 +38,7 @@ previous release.
 | 19 | a check that a new user inherits no MQTT sessions of a deleted one, even during a failover |
 | 19 | queues that refuse publishes report how much of a repeated batch they have stored |
 | 20 | MQTT sessions in several hubs (ADR 77) |
+| 21 | the subscriptions of clean MQTT sessions at a hub on their client's node (ADR 80) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -79,7 +80,8 @@ VERSION_WITH_TOPIC_PURPOSES: Final = 18
 VERSION_WITH_DELETED_USER_CHECKS: Final = 19
 VERSION_WITH_COUNTED_REPEATS: Final = 19
 VERSION_WITH_MULTIPLE_HUBS: Final = 20
-NEWEST_VERSION: Final = 20
+VERSION_WITH_NEARBY_GUESTS: Final = 21
+NEWEST_VERSION: Final = 21
 """The newest cluster version that this release supports.
 
 To decide whether it may use a feature, code must check `MetadataState.cluster_version`, not this.

@@ -87,6 +87,12 @@ class MqttClients:
             )
             return existed
 
+        choose = HubAttachment.choose_subscription_hub
+
+        async def choosing(to: HubAttachment, client: Any) -> None:
+            await choose(to, client)
+            self.load.counts["nearby guest attached"] += to.subscription_hub is not to.home_hub
+
         async def insisting(uplink: HubClient, request: TellRequest) -> TellResponse:
             self.load.counts["forwarded between hubs"] += len(request.operations)
             return await insist(uplink, request)
@@ -104,6 +110,7 @@ class MqttClients:
             patch.object(HubDirectory, "create_hubs_if_due", spreading),
             patch.object(retained, "PAGE_BYTES", self._rng.choice([1, retained.PAGE_BYTES])),
             patch.object(HubAttachment, "connect", connecting),
+            patch.object(HubAttachment, "choose_subscription_hub", choosing),
             patch.object(HubClient, "forward_until_answered", insisting),
             patch.object(CatalogMachine, "restore", counted),
             patch.multiple(

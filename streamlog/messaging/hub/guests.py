@@ -3,7 +3,7 @@
 A guest session holds the shared subscriptions of a client whose main session is at another hub. The
 guest of a persistent session does not expire by itself, so it can never end too early. Instead, the
 central hub asks the main session's hub about each guest that has no connection. That covers every
-way in which a session can end.
+way in which a session can end. The guest of any other session ends with its connection.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from typing import Final
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import HubSession
 from streamlog.messaging.transport.hub_client import HubClients
+from streamlog.messaging.transport.hub_directory import CENTRAL_HUB
 from streamlog.messaging.v1 import hub_pb2 as pb
 
 CHECK_INTERVAL_S: Final = 0.5
@@ -35,7 +36,7 @@ async def expire_guest_sessions(hub_clients: HubClients, hub: Hub) -> None:
         if not result.existed:
             hub.ended_guests[guest] = None
 
-    while True:
+    while hub.number == CENTRAL_HUB:
         await hub.changes.wait_until(lambda: guests)
         offline_guests = [
             guest for guest in guests if not guest.member and guest not in awaiting_answer

@@ -119,8 +119,8 @@ async def merge_session_pages(
 ) -> AsyncIterator[tuple[ListingKey, pb.MqttSessionSummary]]:
     """Merge one page of MQTT sessions from each hub, and yield the sessions in sorted order.
 
-    Stop at the last key that all pages cover. The central hub's page must come first, so that the
-    shared subscriptions of each guest session are added to its main session.
+    Stop at the last key that all pages cover. The subscriptions and messages of each guest session are
+    added to its main session. The central hub's page must come first.
     """
     last_covered_key = min(
         [listing_key_of(page.sessions[-1]) for page in pages if page.next_page_token], default=None
@@ -128,14 +128,16 @@ async def merge_session_pages(
     summaries_by_key: dict[ListingKey, pb.MqttSessionSummary] = {}
     for page in pages:
         for summary in page.sessions:
-            if guest := summaries_by_key.get(listing_key := listing_key_of(summary)):
-                summary.subscriptions.extend(guest.subscriptions)
-                summary.waiting, summary.in_flight = (
-                    summary.waiting + guest.waiting,
-                    summary.in_flight + guest.in_flight,
-                )
-                summary.size_bytes += guest.size_bytes
-            summaries_by_key[listing_key] = summary
+            if earlier := summaries_by_key.get(listing_key := listing_key_of(summary)):
+                main, guest = (summary, earlier) if summary.partition else (earlier, summary)
+                main.subscriptions.extend(guest.subscriptions)
+                main.waiting += guest.waiting
+                main.in_flight += guest.in_flight
+                main.size_bytes += guest.size_bytes
+                main.dropped += guest.dropped
+                summaries_by_key[listing_key] = main
+            else:
+                summaries_by_key[listing_key] = summary
         await asyncio.sleep(0)
     for listing_key in sorted(summaries_by_key):
         if last_covered_key is None or listing_key <= last_covered_key:
@@ -160,7 +162,8 @@ async def list_session_summaries(
             and (is_full or not request.only_full)
         ):
             summary = _session_summary(mailbox, name, topology)
-            summary.partition = _partition_name(state.rows.hub)
+            if not (isinstance(mailbox, HubSession) and mailbox.is_nearby):
+                summary.partition = _partition_name(state.rows.hub)
             yield listing_key, summary
 
 

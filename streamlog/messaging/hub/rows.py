@@ -106,6 +106,7 @@ class HubSession(Mailbox):
     guest_key: int = 0
     ticket: int = 0
     has_refusal: bool = False
+    is_nearby: bool = False
     subscriptions: dict[tuple[str, str], HubSubscription] = field(default_factory=dict)
     shared_subscriptions: dict[SharedSubscription, HubSubscription] = field(default_factory=dict)
     qos2_receipts: dict[int, Qos2Receipt] = field(default_factory=dict)

@@ -75,7 +75,7 @@ class HubState:
         self.by_vhost: dict[str, SortedDict[tuple[str, str], HubSession]] = {}
         """The sessions of each virtual host, by their user and client id."""
         self.guests: dict[HubSession, None] = {}
-        """The guest sessions, which hold the shared subscriptions of sessions at other hubs."""
+        """The guest sessions, which hold subscriptions for sessions at other hubs."""
         self.must_commit = False
         """Whether the hub must commit before it answers, even without changes, to prove that it still leads.
 
@@ -106,8 +106,8 @@ class HubState:
                 if row.vhost not in self.by_vhost:
                     self.by_vhost[row.vhost] = SortedDict()
                 self.by_vhost[row.vhost][row.user, row.client_id] = row
-                self.session_limit.take(row.user, 1 + len(row.will) // WILL_BYTES_PER_SLOT)
-                if row.guest_key and self.rows.hub == CENTRAL_HUB:
+                self.session_limit.take(row.user, _slot_count(row))
+                if row.is_nearby or (row.guest_key and self.rows.hub == CENTRAL_HUB):
                     self.guests[row] = None
                 if row.member:
                     self.send_queues[row.member].sessions[row.connection] = row
@@ -116,7 +116,7 @@ class HubState:
 
     @property
     def session_count(self) -> int:
-        """The number of MQTT sessions, without the guest sessions that only hold shared subscriptions."""
+        """The number of MQTT sessions, without the guest sessions that only hold subscriptions."""
         return sum(map(len, self.by_vhost.values())) - len(self.guests)
 
     def find_session(self, session_identity: SessionRow) -> HubSession | None:
@@ -150,15 +150,13 @@ class HubState:
         requested_at_ms = rows.now_ms - request.waited_ms
         if session and (
             requested_session.ticket < session.ticket
-            if requested_session.guest_key
+            if requested_session.guest_key or requested_session.is_nearby
             else connection < session.connection
             if session.member == send_queue.last_applied_batch.member
             else requested_at_ms < session.connected_at_ms <= rows.now_ms
         ):
             raise takeover_error  # The client gave up on this attempt, and has connected again.
-        added_slot_count = len(requested_session.will) // WILL_BYTES_PER_SLOT - (
-            len(session.will) // WILL_BYTES_PER_SLOT if session else -1
-        )
+        added_slot_count = _slot_count(requested_session) - (_slot_count(session) if session else 0)
         if added_slot_count > 0 and not self.session_limit.may_take(
             requested_session.user, added_slot_count
         ):
@@ -195,6 +193,7 @@ class HubState:
             )
             session.last_packet_id = 0
             session.guest_key = requested_session.guest_key
+            session.is_nearby = requested_session.is_nearby
             self.register_row(session)
         session.member = send_queue.last_applied_batch.member
         session.connection = connection
@@ -264,7 +263,7 @@ class HubState:
         del self.by_vhost[session.vhost][session.user, session.client_id]
         if not self.by_vhost[session.vhost]:
             del self.by_vhost[session.vhost]
-        self.session_limit.release(session.user)
+        self.session_limit.release(session.user, _slot_count(session))
         self.guests.pop(session, None)
         self.rows.delete(session)
         yield
@@ -358,6 +357,11 @@ class HubState:
         for retained_message in list(filter(None, self.retained.matching(vhost, "#"))):
             self.retained.delete(retained_message)
             yield
+
+
+def _slot_count(session: HubSession | SessionRow) -> int:
+    """Return how often a session counts against SESSIONS_MAX. A nearby guest's own session is counted."""
+    return 0 if session.is_nearby else 1 + len(session.will) // WILL_BYTES_PER_SLOT
 
 
 def _next_event_ms(session: HubSession) -> int:

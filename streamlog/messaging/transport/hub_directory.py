@@ -7,13 +7,14 @@ partition of `__sessions`, and a hash of a session's name chooses its *home* amo
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import Final
 
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.internal_topic import InternalTopic, partition_of
 from streamlog.messaging.waiting import retrying
-from streamlog.model.cluster_version import VERSION_WITH_MULTIPLE_HUBS
+from streamlog.model.cluster_version import VERSION_WITH_MULTIPLE_HUBS, VERSION_WITH_NEARBY_GUESTS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, CatalogBinding
 from streamlog.model.partitioning import PartitionId
@@ -80,6 +81,20 @@ class HubDirectory:
             if session_partition_count
             else CENTRAL_HUB
         )
+
+    def nearby_hub_of(self, home_hub: int, local_hubs: Iterable[int]) -> int:
+        """Return the hub for the subscriptions of a session that ends with its connection (ADR 80).
+
+        It is one of the hubs that run on this node, if possible, and otherwise the session's home.
+        """
+        candidates = sorted(hub for hub in local_hubs if hub != CENTRAL_HUB)
+        if (
+            not candidates
+            or home_hub in (CENTRAL_HUB, *candidates)
+            or not self._view.has_cluster_version(VERSION_WITH_NEARBY_GUESTS)
+        ):
+            return home_hub
+        return candidates[home_hub % len(candidates)]
 
     def hub_number_of_partition(self, partition: LocalPartition) -> int:
         """Return the number of the MQTT hub whose log is this partition."""

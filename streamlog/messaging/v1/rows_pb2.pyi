@@ -46,7 +46,7 @@ class MessageRow(_message.Message):
     def __init__(self, record: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ..., publisher: _Optional[int] = ..., follows_refusal: bool = ...) -> None: ...
 
 class SessionRow(_message.Message):
-    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "guest_key", "ticket", "has_refusal", "restored_to")
+    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "guest_key", "ticket", "has_refusal", "is_nearby", "restored_to")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -63,6 +63,7 @@ class SessionRow(_message.Message):
     GUEST_KEY_FIELD_NUMBER: _ClassVar[int]
     TICKET_FIELD_NUMBER: _ClassVar[int]
     HAS_REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    IS_NEARBY_FIELD_NUMBER: _ClassVar[int]
     RESTORED_TO_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     user: str
@@ -80,8 +81,9 @@ class SessionRow(_message.Message):
     guest_key: int
     ticket: int
     has_refusal: bool
+    is_nearby: bool
     restored_to: int
-    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., guest_key: _Optional[int] = ..., ticket: _Optional[int] = ..., has_refusal: bool = ..., restored_to: _Optional[int] = ...) -> None: ...
+    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., guest_key: _Optional[int] = ..., ticket: _Optional[int] = ..., has_refusal: bool = ..., is_nearby: bool = ..., restored_to: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("vhost", "user", "name", "pattern", "dropped", "restored_to")

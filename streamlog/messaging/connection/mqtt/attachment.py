@@ -3,6 +3,11 @@
 A session is kept by its *home* hub, unless it was created before sessions were spread over several
 hubs. Shared subscriptions are kept by the central hub. A session of another hub that joins one
 therefore gets a *guest* session at the central hub (ADR 77).
+
+A session that ends with its connection keeps its other subscriptions in a *nearby* guest session, at
+a hub on this node. Their messages then come straight from their publishers' nodes (ADR 80).
+
+Invariant: all unshared subscriptions of a connection are at one hub.
 """
 
 from __future__ import annotations
@@ -46,6 +51,8 @@ class HubAttachment:
         self.home_hub = core.hub_clients[CENTRAL_HUB]
         self.is_spread = False
         self.guest_hub: HubClient | None = None
+        self.subscription_hub: HubClient | None = None
+        """The hub of the unshared subscriptions. It is None until the first of them decides that."""
         self._make_guest_session_row: Callable[..., SessionRow] = SessionRow
         self._is_ownership_check_due: dict[HubClient, bool] = {}
         """The hubs that have not answered this connection's Connect yet.
@@ -94,6 +101,8 @@ class HubAttachment:
             receive_max=row.receive_max,
             ticket=result.number,
         )
+        if result.existed or row.expiry_s:
+            self.subscription_hub = self.home_hub
         if result.guest_key:
             await self._connect_guest_session(client, result.guest_key)
         return result.existed
@@ -144,6 +153,17 @@ class HubAttachment:
             if self.guest_hub is None:
                 await self._connect_guest_session(client, result.guest_key)
 
+    async def choose_subscription_hub(self, client: NotificationReceiver) -> None:
+        """Set `subscription_hub`, and give the connection a nearby guest session if that is not its home."""
+        if self.subscription_hub is None:
+            hub = self._hub_clients.directory.nearby_hub_of(
+                self.home_hub.hub, self._core.hub_runner.hubs
+            )
+            self.subscription_hub = self._hub_clients[hub]
+            if self.subscription_hub is not self.home_hub:
+                session = self._make_guest_session_row(is_nearby=True)
+                await self._connect_to_hub(client, 0, self.subscription_hub, session=session)
+
     async def _connect_guest_session(self, client: NotificationReceiver, guest_key: int) -> None:
         self.guest_hub = self._hub_clients[CENTRAL_HUB]
         await self._connect_to_hub(
@@ -152,10 +172,12 @@ class HubAttachment:
 
     def hub_of_packet_id(self, packet_id: int) -> HubClient:
         """Return the `HubClient` for the hub that sent the delivery with this MQTT packet id."""
-        return self.guest_hub if self.guest_hub and packet_id in GUEST_PACKET_IDS else self.home_hub
+        if self.guest_hub and packet_id in GUEST_PACKET_IDS:
+            return self.guest_hub
+        return self.subscription_hub or self.home_hub
 
     def detach(self, expiry_s: int | None, last_delivery_number: int) -> bool:
-        """Stop receiving the hubs' notifications, and disconnect any guest session at the central hub.
+        """Stop receiving the hubs' notifications, and disconnect any guest sessions.
 
         Return whether the caller must still send a Leave operation to the hub that stores the session.
         """
@@ -166,6 +188,9 @@ class HubAttachment:
                 None,
                 leave={"expiry_s": 0 if expiry_s == 0 else None, "last_copy": last_delivery_number},
             )
+        nearby_hub = None if self.subscription_hub is self.home_hub else self.subscription_hub
+        if nearby_hub and nearby_hub.connections.pop(self.connection_number, None):
+            self.submit(nearby_hub, None, leave={})
         return self.home_hub.connections.pop(self.connection_number, None) is not None
 
     def submit(self, to: HubClient, done: ResultCallback | None, **action: Any) -> None:

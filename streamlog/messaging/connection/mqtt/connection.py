@@ -268,12 +268,14 @@ class HubConnection:
                 return error.with_traceback(None)
             return None
 
-        if any(subscription.group for subscription in filters):
-            try:
+        try:
+            if any(subscription.group for subscription in filters):
                 await self._attachment.ensure_guest_session(self)
-            except StreamlogError as error:
-                self.end(error)
-                return [error] * len(filters)
+            if not all(subscription.group for subscription in filters):
+                await self._attachment.choose_subscription_hub(self)
+        except StreamlogError as error:
+            self.end(error)
+            return [error] * len(filters)
         return await self._run_for_filters(filters, subscribe)
 
     async def _subscribe_one(self, subscription: SubscribeOptions) -> None:
@@ -299,11 +301,9 @@ class HubConnection:
                 retained_request.after = retained_page.after
 
     def _hub_client_for(self, subscription: SubscribeOptions) -> HubClient:
-        return (
-            self._attachment.guest_hub
-            if subscription.group and self._attachment.guest_hub
-            else self._attachment.home_hub
-        )
+        attachment = self._attachment
+        hub_client = attachment.guest_hub if subscription.group else attachment.subscription_hub
+        return hub_client or attachment.home_hub
 
     async def unsubscribe(self, filters: Sequence[SubscribeOptions]) -> list[bool]:
         """Unsubscribe, and return whether each subscription existed. Waiting messages still arrive."""

@@ -248,3 +248,23 @@ def test_the_sessions_of_all_hubs_are_listed_counted_and_deleted(monkeypatch):
         assert sum(scrape(world, node)["mqtt_sessions"] for node in (1, 2, 3)) == 15
         world.type("streamlog mqtt session delete d01 --yes")
         assert (len(world.json("mqtt session list")), len(hub_state(world).guests)) == (15, 2)
+
+
+def test_a_clean_session_is_shown_whole_on_whichever_node_its_client_is():
+    with operated(3) as world:
+        for node in (1, 2, 3):
+            (device := Device(world, "d", node, expiry_s=0, will=will("bye"))).subscribe("a")
+            device.publish(b"m")
+            (listed,) = world.json("mqtt session list")
+            assert (listed["partition"], listed["will_topic"], listed["in_flight"]) == (
+                f"__sessions/{home_of(world) - 1}",
+                "bye",
+                1,
+            )
+            assert len(listed["subscriptions"]) == 1
+            assert sum(scrape(world, each)["mqtt_sessions"] for each in (1, 2, 3)) == 1
+            world.type("streamlog mqtt session delete d --yes")
+            world.run(0.2)
+            assert device.ended
+            device.drop()
+            assert world.json("mqtt session list") == []

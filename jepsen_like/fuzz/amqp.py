@@ -2,6 +2,7 @@
 
 Each must survive a round trip. Mutated bytes must either be refused with a reply code, or decode to
 something that survives a round trip too. Properties also pass through the record that stores them.
+Whatever the fast path takes for a whole message must encode to the same bytes again.
 """
 
 from __future__ import annotations
@@ -13,9 +14,21 @@ from jepsen_like.fuzz.mutations import mutate_bytes, mutate_number
 from jepsen_like.fuzz.runner import Check
 from streamlog.model.messaging.envelope import NUMBER_PROPERTIES, TEXT_PROPERTIES, Envelope
 from streamlog.model.messaging.values import INTEGER_RANGES, Scalar, Value
-from streamlog.protocols.amqp.content import decode_envelope, encode_properties
+from streamlog.protocols.amqp.common_frames import peek_message
+from streamlog.protocols.amqp.content import (
+    decode_envelope,
+    encode_content_frames,
+    encode_properties,
+)
 from streamlog.protocols.amqp.errors import AmqpError
-from streamlog.protocols.amqp.methods import METHODS, decode_method, encode_method_frame
+from streamlog.protocols.amqp.methods import (
+    FRAME_BYTES_MAX,
+    METHOD,
+    METHODS,
+    decode_method,
+    encode_frame,
+    encode_method_frame,
+)
 from streamlog.v1.record_pb2 import Record
 
 _TEXTS: Final = ("", "q", "q", "q", "amq.topic", "direct", "#", "10", "é" * 127, "\udcff")
@@ -25,7 +38,7 @@ _BITS: Final = {"B": 8, "H": 16, "I": 32, "Q": 64}
 
 def prepare() -> Check:
     """Return the check of one input."""
-    return lambda rng: rng.choice((_check_method, _check_properties))(rng)
+    return lambda rng: rng.choice((_check_method, _check_properties, _check_message))(rng)
 
 
 def sample_arguments(rng: Random, method: str) -> dict[str, Any]:
@@ -97,6 +110,22 @@ def _check_properties(rng: Random) -> str:
         return "refused"
     again = decode_envelope("", "", encode_properties(_stored(envelope)))
     assert again == envelope or "nan" in repr(envelope)
+    return "accepted"
+
+
+def _check_message(rng: Random) -> str:
+    def frames(channel: int, method: bytes, properties: bytes, body: bytes) -> bytes:
+        content = encode_content_frames(channel, properties, body, FRAME_BYTES_MAX)
+        return encode_frame(METHOD, channel, method) + content
+
+    method = _payload("basic.publish", sample_arguments(rng, "basic.publish"))
+    data = frames(1, method, encode_properties(sample_envelope(rng)), _field(rng, "S"))
+    buffer = bytearray(mutate_bytes(rng, data))
+    if (message := peek_message(buffer, FRAME_BYTES_MAX)) is None:
+        return "refused"
+    weight_start = len(message[1]) + 17
+    buffer[weight_start : weight_start + 2] = bytes(2)  # Receivers ignore this field.
+    assert frames(*message[:4]) == buffer[: message[4]]
     return "accepted"
 
 

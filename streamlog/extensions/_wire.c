@@ -1,5 +1,5 @@
-/* The compiled code for the brokers' protocols: it splits their clients' most frequent frames, and
- * the records in which nodes pass messages on.
+/* The compiled code for the brokers' protocols: it splits their clients' most frequent frames and
+ * the records in which nodes pass messages on, and builds AMQP's deliveries.
  *
  * Python is the reference, and this is its fast path. Anything unusual, incomplete or wrong is
  * declined by returning None. `compiled_wire.py` documents the functions.
@@ -12,6 +12,7 @@
 #include <Python.h>
 
 #include <stdbool.h>
+#include <stdint.h>
 #include <string.h>
 
 typedef struct {
@@ -227,6 +228,127 @@ static PyObject *mqtt_packet(PyObject *Py_UNUSED(module), PyObject *const *args,
     return result;
 }
 
+/* AMQP. ---------------------------------------------------------------------------------------- */
+
+enum { METHOD_FRAME = 1, HEADER_FRAME, BODY_FRAME, FRAME_END = 0xCE, FRAME_OVERHEAD = 8 };
+enum { BASIC_CLASS = 60, PUBLISH_METHOD = BASIC_CLASS << 16 | 40, ACK_METHOD = BASIC_CLASS << 16 | 80 };
+enum { ACK_PAYLOAD_BYTES = 13, HEADER_START_BYTES = 12, TAG_AND_FLAG_BYTES = 9 };
+enum { PUBLISH_PAYLOAD, CONTENT_PROPERTIES, CONTENT_BODY, AMQP_SPANS };
+
+static bool read_big_endian(Span *input, size_t size, uint64_t *value) {
+    Span bytes;
+    if (!read_span(input, size, &bytes)) return false;
+    for (*value = 0; bytes.start < bytes.end;) *value = *value << 8 | (unsigned char)*bytes.start++;
+    return true;
+}
+
+static bool read_expected(Span *input, size_t size, uint64_t expected) {
+    uint64_t value;
+    return read_big_endian(input, size, &value) && value == expected;
+}
+
+static bool read_frame(Span *input, uint64_t type, uint64_t channel, size_t size_max, Span *payload) {
+    uint64_t size;
+    return read_expected(input, 1, type) && read_expected(input, 2, channel) &&
+           read_big_endian(input, 4, &size) && size <= size_max &&
+           read_span(input, (size_t)size, payload) && read_expected(input, 1, FRAME_END);
+}
+
+/* Takes the arguments that the splitting functions share, and finds the first frame's channel. */
+static bool take_amqp_input(PyObject *const *args, Py_ssize_t count, Span *input, size_t *limit,
+                            uint64_t *channel) {
+    if (count != 2) return PyErr_Format(PyExc_TypeError, "%zd arguments; give 2", count) != NULL;
+    *limit = PyLong_AsSize_t(args[1]);
+    if (PyErr_Occurred() || !take_input(args[0], SIZE_MAX, input)) return false;
+    Span start = *input;
+    return read_expected(&start, 1, METHOD_FRAME) && read_big_endian(&start, 2, channel);
+}
+
+static PyObject *decline(void) { return PyErr_Occurred() ? NULL : Py_NewRef(Py_None); }
+
+static PyObject *amqp_message(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    Span input, spans[AMQP_SPANS], weight;
+    size_t size_max;
+    uint64_t channel, body_size;
+    if (!take_amqp_input(args, count, &input, &size_max, &channel)) return decline();
+    const char *first = input.start;
+    if (!read_frame(&input, METHOD_FRAME, channel, size_max, &spans[PUBLISH_PAYLOAD])) Py_RETURN_NONE;
+    Span method = spans[PUBLISH_PAYLOAD], *header = &spans[CONTENT_PROPERTIES];
+    spans[CONTENT_BODY] = (Span){first, first};
+    if (!read_expected(&method, 4, PUBLISH_METHOD) ||
+        !read_frame(&input, HEADER_FRAME, channel, size_max, header) ||
+        !read_expected(header, 2, BASIC_CLASS) || !read_span(header, 2, &weight) ||
+        !read_big_endian(header, 8, &body_size) ||
+        (body_size && !read_frame(&input, BODY_FRAME, channel, size_max, &spans[CONTENT_BODY])) ||
+        size_of(spans[CONTENT_BODY]) != body_size)
+        Py_RETURN_NONE;
+    Py_ssize_t message_size = input.start - first;
+    PyObject *items[AMQP_SPANS];
+    if (!copy_spans(spans, AMQP_SPANS, items)) return NULL;
+    return Py_BuildValue("nNNNn", (Py_ssize_t)channel, items[PUBLISH_PAYLOAD],
+                         items[CONTENT_PROPERTIES], items[CONTENT_BODY], message_size);
+}
+
+static PyObject *amqp_acks(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    Span input, ack;
+    size_t acks_max, acks = 0;
+    uint64_t channel, first_tag = 0, tag;
+    if (!take_amqp_input(args, count, &input, &acks_max, &channel)) return decline();
+    while (acks < acks_max && read_frame(&input, METHOD_FRAME, channel, ACK_PAYLOAD_BYTES, &ack) &&
+           read_expected(&ack, 4, ACK_METHOD) && read_big_endian(&ack, 8, &tag) &&
+           read_expected(&ack, 1, 0) && (!acks || (tag > first_tag && tag - first_tag == acks))) {
+        if (!acks++) first_tag = tag;
+    }
+    if (!acks) Py_RETURN_NONE;
+    return Py_BuildValue("nKn", (Py_ssize_t)channel, (unsigned long long)first_tag, (Py_ssize_t)acks);
+}
+
+static char *put_big_endian(char *output, size_t size, uint64_t value) {
+    for (size_t index = size; index--; value >>= 8) output[index] = (char)(value & 0xFF);
+    return output + size;
+}
+
+static char *put_bytes(char *output, PyObject *bytes) {
+    memcpy(output, PyBytes_AS_STRING(bytes), (size_t)PyBytes_GET_SIZE(bytes));
+    return output + PyBytes_GET_SIZE(bytes);
+}
+
+static char *put_frame_start(char *output, uint64_t type, uint64_t channel, size_t size) {
+    return put_big_endian(output, 7, type << 48 | channel << 32 | size);
+}
+
+static PyObject *amqp_delivery(PyObject *Py_UNUSED(module), PyObject *const *args, Py_ssize_t count) {
+    enum { CHANNEL, METHOD_START, TAG, REDELIVERED, ROUTING, HEADER, CONTENT, FRAME_MAX, ARGUMENTS };
+    if (count != ARGUMENTS) return PyErr_Format(PyExc_TypeError, "%zd arguments; give 8", count);
+    size_t channel = PyLong_AsSize_t(args[CHANNEL]);
+    size_t frame_size_max = PyErr_Occurred() ? 0 : PyLong_AsSize_t(args[FRAME_MAX]);
+    uint64_t tag = PyErr_Occurred() ? 0 : PyLong_AsUnsignedLongLong(args[TAG]);
+    if (PyErr_Occurred() || !PyBool_Check(args[REDELIVERED]) || !PyBytes_CheckExact(args[METHOD_START]) ||
+        !PyBytes_CheckExact(args[ROUTING]) || !PyBytes_CheckExact(args[HEADER]) ||
+        !PyBytes_CheckExact(args[CONTENT]))
+        return decline();
+    size_t body_size = (size_t)PyBytes_GET_SIZE(args[CONTENT]);
+    size_t header_size = HEADER_START_BYTES + (size_t)PyBytes_GET_SIZE(args[HEADER]);
+    size_t method_size = (size_t)PyBytes_GET_SIZE(args[METHOD_START]) + TAG_AND_FLAG_BYTES +
+                         (size_t)PyBytes_GET_SIZE(args[ROUTING]);
+    if (channel > UINT16_MAX || !body_size || body_size + FRAME_OVERHEAD > frame_size_max ||
+        (method_size | header_size | body_size) > INT32_MAX / 4)
+        Py_RETURN_NONE;
+    size_t size = method_size + header_size + body_size + 3 * FRAME_OVERHEAD;
+    PyObject *frames = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size);
+    if (!frames) return NULL;
+    char *output = put_frame_start(PyBytes_AS_STRING(frames), METHOD_FRAME, channel, method_size);
+    output = put_big_endian(put_bytes(output, args[METHOD_START]), 8, tag);
+    *output++ = args[REDELIVERED] == Py_True;
+    output = put_big_endian(put_bytes(output, args[ROUTING]), 1, FRAME_END);
+    output = put_frame_start(output, HEADER_FRAME, channel, header_size);
+    output = put_big_endian(put_big_endian(output, 4, BASIC_CLASS << 16), 8, body_size);
+    output = put_big_endian(put_bytes(output, args[HEADER]), 1, FRAME_END);
+    output = put_frame_start(output, BODY_FRAME, channel, body_size);
+    put_big_endian(put_bytes(output, args[CONTENT]), 1, FRAME_END);
+    return frames;
+}
+
 /* Records. ------------------------------------------------------------------------------------- */
 
 enum { KEY_TAG = 0x0A, VALUE_TAG = 0x12, HEADER_TAG = 0x1A };
@@ -254,6 +376,9 @@ static PyMethodDef FUNCTIONS[] = {
     {"resp_command", resp_command, METH_O, NULL},
     {"nats_publish", nats_publish, METH_O, NULL},
     {"mqtt_packet", (PyCFunction)(void (*)(void))mqtt_packet, METH_FASTCALL, NULL},
+    {"amqp_message", (PyCFunction)(void (*)(void))amqp_message, METH_FASTCALL, NULL},
+    {"amqp_acks", (PyCFunction)(void (*)(void))amqp_acks, METH_FASTCALL, NULL},
+    {"amqp_delivery", (PyCFunction)(void (*)(void))amqp_delivery, METH_FASTCALL, NULL},
     {"record_value", (PyCFunction)(void (*)(void))record_value, METH_FASTCALL, NULL},
     {0},
 };

@@ -14,7 +14,7 @@ from streamlog.extensions.loading import load_extension
 
 
 class WireCodec(Protocol):
-    """The functions of the C extension that splits clients' frames. None changes its buffer."""
+    """The functions of the C extension that splits and builds clients' frames. None changes its buffer."""
 
     def resp_command(self, buffer: bytearray, /) -> tuple[list[bytes], int] | None:
         """Split the Redis command at the start of the buffer, like `resp.peek_small_command`."""
@@ -28,6 +28,17 @@ class WireCodec(Protocol):
         self, buffer: bytearray, has_properties: bool, /
     ) -> tuple[int, bytes, int, bytes, bytes, int] | None:
         """Split the packet at the start of the buffer, like `mqtt.requests.peek_common_packet`."""
+
+    def amqp_message(
+        self, buffer: bytearray, payload_bytes_max: int, /
+    ) -> tuple[int, bytes, bytes, bytes, int] | None:
+        """Split the message at the start of the buffer, like `amqp.common_frames.peek_message`."""
+
+    def amqp_acks(self, buffer: bytearray, count_max: int, /) -> tuple[int, int, int] | None:
+        """Count the acks at the start of the buffer, like `amqp.common_frames.peek_acks`."""
+
+    def amqp_delivery(self, *arguments: int | bytes) -> bytes | None:
+        """Build a delivery whose body has one frame, like `amqp.common_frames.encode_delivery`."""
 
     def record_value(self, record: bytes, rest_bytes_max: int, /) -> tuple[bytes, bytes] | None:
         """Split a serialized Record into the rest and its value, for `envelope.decode_message`.

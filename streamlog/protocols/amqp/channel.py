@@ -48,8 +48,8 @@ class AmqpChannel:
         self._messaging_channel = messaging_channel = client.session.open_channel(
             weakref.proxy(self)
         )  # This avoids a cycle.
-        self._publisher = AmqpChannelPublisher(number, client, messaging_channel)
-        self._deliverer = ChannelDeliverer(number, client, messaging_channel)
+        self.publisher = AmqpChannelPublisher(number, client, messaging_channel)
+        self.deliverer = ChannelDeliverer(number, client, messaging_channel)
         self._declarer = ChannelDeclarer(client.session)
         self._consumers: dict[str, ChannelConsumer] = {}
         self._cancelled_consumer_tags: list[str] = []
@@ -62,7 +62,7 @@ class AmqpChannel:
 
         Return False for any other AMQP method, which the caller must pass to `handle_method`.
         """
-        publisher = self._publisher
+        publisher = self.publisher
         if self.is_closing:
             return frame_type != METHOD
         if frame_type != publisher.expected_frame_type:
@@ -76,21 +76,21 @@ class AmqpChannel:
             publisher.handle_publish_frame(payload)
         elif method_id == _ACK_METHOD_ID and len(payload) == _ACK_PAYLOAD.size:
             delivery_tag, ack_flags = _ACK_PAYLOAD.unpack(payload)
-            self._deliverer.settle(delivery_tag, "acknowledged", multiple=ack_flags & 1)
+            self.deliverer.settle(delivery_tag, "acknowledged", multiple=ack_flags & 1)
         elif method_id in (_NACK_METHOD_ID, _REJECT_METHOD_ID):
             arguments = decode_method(payload)[1]
             outcome: SettleOutcome = "rejected"
             if arguments["requeue"]:
                 outcome = "returned" if method_id == _NACK_METHOD_ID else "requeued"
             multiple = arguments.get("multiple", False)
-            self._deliverer.settle(arguments["delivery_tag"], outcome, multiple=multiple)
+            self.deliverer.settle(arguments["delivery_tag"], outcome, multiple=multiple)
         else:
             return False
         return True
 
     async def handle_method(self, method: str, fields: dict[str, Any]) -> None:
         """Run an AMQP method that may wait for the cluster, such as `queue.declare`, and reply to it."""
-        self._deliverer.flush_outcomes()
+        self.deliverer.flush_outcomes()
         await self._messaging_channel.publisher.wait_until_stored()
         nowait = fields.pop("nowait", method == "basic.recover-async")
 
@@ -117,7 +117,7 @@ class AmqpChannel:
             case "basic.recover" | "basic.recover-async":
                 if not fields["requeue"]:
                     raise AmqpError(AmqpReplyCode.NOT_IMPLEMENTED, "requeue=false")
-                self._deliverer.requeue_unsettled()
+                self.deliverer.requeue_unsettled()
                 answer()
             case "channel.flow":
                 if not fields["active"]:
@@ -155,7 +155,7 @@ class AmqpChannel:
         if delivery := await self._messaging_channel.get(
             self._declarer.resolve_queue_name(queue_name), auto_ack=auto_ack
         ):
-            self._deliverer.send_get_ok(delivery)
+            self.deliverer.send_get_ok(delivery)
         else:
             self._send_method("basic.get-empty")
 
@@ -172,8 +172,8 @@ class AmqpChannel:
 
     def _select_tx_or_confirm_mode(self, *, is_transactional: bool) -> None:
         """Handle `tx.select` or `confirm.select`. A channel cannot switch between the two modes."""
-        publisher = self._publisher
-        deliverer = self._deliverer
+        publisher = self.publisher
+        deliverer = self.deliverer
         if publisher.is_in_confirm_mode if is_transactional else deliverer.is_transactional:
             mode_change_text = "confirm to tx" if is_transactional else "tx to confirm"
             raise AmqpError(
@@ -188,9 +188,9 @@ class AmqpChannel:
             deliverer.is_transactional = True
 
     async def _end_transaction(self, *, commits: bool) -> None:
-        if (transaction := self._publisher.transaction) is None:
+        if (transaction := self.publisher.transaction) is None:
             raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, "channel is not transactional")
-        transaction.outcomes = self._deliverer.end_transaction(commits=commits)
+        transaction.outcomes = self.deliverer.end_transaction(commits=commits)
         try:
             if commits:
                 await transaction.commit()
@@ -198,7 +198,7 @@ class AmqpChannel:
             error_message = f"partial tx completion: {error.message}"
             raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, error_message) from None
         finally:
-            self._publisher.discard_unpublished()
+            self.publisher.discard_unpublished()
 
     def _send_consumer_cancellations(self) -> None:
         """Send `basic.cancel` to the client for each consumer that the node has cancelled.
@@ -226,8 +226,8 @@ class AmqpChannel:
 
         It is safe to call this more than once.
         """
-        self._deliverer.flush_outcomes()
-        self._publisher.discard_unpublished()
+        self.deliverer.flush_outcomes()
+        self.publisher.discard_unpublished()
         self._messaging_channel.close()
 
     async def flush_and_release(self) -> None:
@@ -241,7 +241,7 @@ class AmqpChannel:
     # These methods implement `streamlog.messaging.session.Listener`.
 
     def on_confirmed(self, publish_numbers: range, refusal: StreamlogError | None) -> None:
-        self._publisher.send_confirms(publish_numbers, refusal)
+        self.publisher.send_confirms(publish_numbers, refusal)
 
     def deliver(
         self,
@@ -252,7 +252,7 @@ class AmqpChannel:
         redelivered: bool,
         failures: int,
     ) -> None:
-        self._deliverer.deliver(
+        self.deliverer.deliver(
             consumer.tag, first_delivery_number, records, redelivered=redelivered
         )
 

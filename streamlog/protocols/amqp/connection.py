@@ -13,7 +13,6 @@ from streamlog.protocols.amqp.dispatch import AmqpFrameDispatcher
 from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 from streamlog.protocols.amqp.handshake import run_handshake
 from streamlog.protocols.amqp.methods import (
-    FRAME_START,
     HEARTBEAT,
     encode_frame,
     encode_method_frame,
@@ -75,11 +74,15 @@ class AmqpConnection(BaseMessagingConnection[AmqpError]):
             login.user,
         )
         connection_context.send_method(0, "connection.open-ok")
-        self._dispatcher = AmqpFrameDispatcher(stream, connection_context, login)
-        needed_bytes = FRAME_START.size
-        while await self._wait_for_bytes(needed_bytes):
+        dispatcher = self._dispatcher = AmqpFrameDispatcher(stream, connection_context, login)
+        needed_bytes = 0
+        while await (
+            self._wait_for_bytes(needed_bytes)
+            if needed_bytes
+            else self._handle_input_until_stuck(dispatcher.handle_new_input)
+        ):
             try:
-                needed_bytes = await self._dispatcher.handle_frames(bytes(stream.buffer))
+                needed_bytes = await dispatcher.handle_frames()
             except HangUp:
                 # Some clients report an error if the socket ends right after `close-ok`.
                 self._should_drain_before_close = True

@@ -5,21 +5,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable, Sequence
 from itertools import groupby
-from struct import Struct
 from typing import Final
 
 from streamlog.messaging import session
 from streamlog.messaging.session import FetchedMessage, SettleOutcome
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.protocols.amqp.client import AmqpConnectionContext
+from streamlog.protocols.amqp.common_frames import encode_delivery
 from streamlog.protocols.amqp.content import encode_content_frames, encode_properties
 from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 from streamlog.protocols.amqp.fields import encode_field
-from streamlog.protocols.amqp.methods import FRAME_START, METHOD, METHODS, encode_method_frame
+from streamlog.protocols.amqp.methods import METHODS, encode_method_frame
 from streamlog.v1.record_pb2 import Record
 
 _DELIVER_METHOD_ID: Final = METHODS["basic.deliver"].id.to_bytes(4)
-_TAG_AND_REDELIVERED: Final = Struct(">Q?")
 
 
 class ChannelDeliverer:
@@ -58,7 +57,6 @@ class ChannelDeliverer:
         frame_bytes_max = self._client.negotiated.frame_bytes_max
         cache = self._client.shared.delivery_cache
         method_prefix = _DELIVER_METHOD_ID + encode_field("s", consumer_tag)
-        method_size_without_routing = len(method_prefix) + _TAG_AND_REDELIVERED.size
         parts = list[bytes]()
         for delivery_tag, record in enumerate(records, first_delivery_number):
             body = record.value
@@ -69,15 +67,17 @@ class ChannelDeliverer:
             encoded_routing, properties = cache.get(cache_key) or cache.put_if_small(
                 cache_key, _encode_routing_and_properties(record), len(cache_key)
             )
-            parts += (
-                FRAME_START.pack(
-                    METHOD, channel_number, method_size_without_routing + len(encoded_routing)
-                ),
-                method_prefix,
-                _TAG_AND_REDELIVERED.pack(delivery_tag, redelivered),
-                encoded_routing,
-                b"\xce",
-                encode_content_frames(channel_number, properties, body, frame_bytes_max),
+            parts.append(
+                encode_delivery(
+                    channel_number,
+                    method_prefix,
+                    delivery_tag,
+                    redelivered,
+                    encoded_routing,
+                    properties,
+                    body,
+                    frame_bytes_max,
+                )
             )
         self._client.output.add(b"".join(parts))
 
@@ -106,7 +106,7 @@ class ChannelDeliverer:
         if multiple and not tag:
             tag = next(reversed(unsettled_deliveries), 0)
         elif tag not in unsettled_deliveries or tag in outcomes:
-            raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, f"unknown delivery tag {tag}")
+            raise _unknown_tag_error(tag)
         if not (outcomes or self.is_transactional):
             self._loop.call_soon(self.flush_outcomes)
         if not multiple:
@@ -118,6 +118,16 @@ class ChannelDeliverer:
         for delivery_tag in delivery_tags:
             outcomes.setdefault(delivery_tag, outcome)
         self._settled_through_tag = max(tag, self._settled_through_tag)
+
+    def acknowledge_each(self, first_tag: int, count: int) -> None:
+        """Record the client's separate acks of consecutive delivery tags. Raises AmqpError."""
+        self.settle(first_tag, "acknowledged", multiple=False)
+        outcomes = self._outcome_by_delivery_tag
+        unsettled_deliveries = self._messaging_channel.unsettled
+        for tag in range(first_tag + 1, first_tag + count):
+            if tag not in unsettled_deliveries or tag in outcomes:
+                raise _unknown_tag_error(tag)
+            outcomes[tag] = "acknowledged"
 
     def flush_outcomes(self) -> None:
         """Pass the collected acks, nacks and rejects to the messaging core.
@@ -152,6 +162,10 @@ class ChannelDeliverer:
             if tag not in self._outcome_by_delivery_tag
         ]
         self._messaging_channel.settle(delivery_tags, "returned")
+
+
+def _unknown_tag_error(tag: int) -> AmqpError:
+    return AmqpError(AmqpReplyCode.PRECONDITION_FAILED, f"unknown delivery tag {tag}")
 
 
 def _encode_routing_and_properties(record: Record) -> tuple[bytes, bytes]:

@@ -13,6 +13,7 @@ from replication.ports import ByteStream
 from streamlog.model.errors import StreamlogError
 from streamlog.protocols.amqp.channel import AmqpChannel
 from streamlog.protocols.amqp.client import AmqpConnectionContext
+from streamlog.protocols.amqp.common_frames import ACK_FRAME, peek_acks, peek_message
 from streamlog.protocols.amqp.errors import AmqpError, AmqpReplyCode
 from streamlog.protocols.amqp.login import update_secret
 from streamlog.protocols.amqp.methods import (
@@ -36,6 +37,7 @@ WORK_PER_TURN: Final = 64 << 10
 Each frame counts as WORK_PER_FRAME, plus its bytes if they must be decoded.
 """
 WORK_PER_FRAME: Final = 64
+_ACKS_PER_STEP: Final = 256
 
 
 class AmqpFrameDispatcher:
@@ -54,6 +56,7 @@ class AmqpFrameDispatcher:
         It is None while no publish is blocked.
         """
         self._has_sent_blocked = False
+        self._work_since_yield = 0
         self.failed_method_id = 0
 
     def release_channels(self) -> None:
@@ -73,58 +76,86 @@ class AmqpFrameDispatcher:
                 reason = self.client.session.flow.why_blocked()
                 self.client.send_method(0, "connection.blocked", reason)
 
-    async def handle_frames(self, data: bytes) -> int:
-        """Handle all complete frames in the data, and return how many bytes the next frame needs."""
-        channels = self._channels
+    def handle_new_input(self) -> None:
+        """Handle the messages and acks that have just arrived, without waking the connection's task."""
+        self._work_since_yield = 0
+        self._handle_common_frames()
+
+    def _handle_common_frames(self) -> None:
+        """Handle the whole messages and the acks at the start of the input, for at most one turn's work."""
+        buffer = self._stream.buffer
         frame_bytes_max = self.client.negotiated.frame_bytes_max
-        unpack = FRAME_START.unpack_from
-        end = len(data)
-        needed_bytes = FRAME_START.size
-        byte_position = 0
-        work_since_yield = 0
         may_publish = False
-        while (payload_start := byte_position + 7) <= end:
-            frame_type, channel_number, payload_size = unpack(data, byte_position)
+        while buffer and self._work_since_yield < WORK_PER_TURN:
+            message = peek_message(buffer, frame_bytes_max)
+            acks = None if message else peek_acks(buffer, _ACKS_PER_STEP)
+            if (
+                (frames := message or acks) is None
+                or (channel := self._channels.get(frames[0])) is None
+                or channel.is_closing
+                or channel.publisher.expected_frame_type != METHOD
+            ):
+                return
+            try:
+                if message:
+                    if not (may_publish := may_publish or self.client.session.flow.may_publish):
+                        return
+                    _, method, properties, body, size_bytes = message
+                    del buffer[:size_bytes]
+                    self._work_since_yield += 3 * WORK_PER_FRAME + size_bytes - len(body)
+                    channel.publisher.handle_whole_message(method, properties, body)
+                elif acks:
+                    _, first_tag, count = acks
+                    del buffer[: count * ACK_FRAME.size]
+                    self._work_since_yield += count * WORK_PER_FRAME
+                    channel.deliverer.acknowledge_each(first_tag, count)
+            except (AmqpError, StreamlogError) as error:
+                method_id = METHODS["basic.publish" if message else "basic.ack"].id
+                self._close_channel_or_raise(channel, AmqpError.from_error(error), method_id)
+
+    async def handle_frames(self) -> int:
+        """Handle all complete frames in the input, and return how many bytes the next frame needs.
+
+        Return 0 if the input is empty.
+        """
+        buffer = self._stream.buffer
+        frame_bytes_max = self.client.negotiated.frame_bytes_max
+        while True:
+            self._handle_common_frames()
+            if self._work_since_yield >= WORK_PER_TURN:
+                await asyncio.sleep(0)
+                self._work_since_yield = 0
+                continue
+            if len(buffer) < FRAME_START.size:
+                return FRAME_START.size if buffer else 0
+            frame_type, channel_number, payload_size = FRAME_START.unpack_from(buffer)
             if payload_size > frame_bytes_max or frame_type not in FRAME_NAMES:
                 raise _bad_frame_header_error(frame_type, payload_size, frame_bytes_max)
-            if (payload_end := payload_start + payload_size) >= end:
-                needed_bytes = payload_size + FRAME_OVERHEAD
-                break
-            if data[payload_end] != FRAME_END:
+            if len(buffer) < (frame_size := payload_size + FRAME_OVERHEAD):
+                return int(frame_size)
+            if buffer[frame_size - 1] != FRAME_END:
                 raise AmqpError(AmqpReplyCode.FRAME_ERROR, "a frame does not end with 0xCE")
-            payload = data[payload_start:payload_end]
-            byte_position = payload_end + 1
-            channel = channels.get(channel_number)
+            payload = bytes(memoryview(buffer)[FRAME_START.size : frame_size - 1])
+            del buffer[:frame_size]
+            self._work_since_yield += WORK_PER_FRAME + (0 if frame_type == BODY else payload_size)
+            channel = self._channels.get(channel_number)
             try:
-                if not may_publish and frame_type in (HEADER, BODY):
-                    if not self.client.session.flow.may_publish:
-                        await self._wait_until_may_publish()
-                    may_publish = True
+                if frame_type in (HEADER, BODY) and not self.client.session.flow.may_publish:
+                    await self._wait_until_may_publish()
                 if channel is None or not channel.try_handle_frame(frame_type, payload):
+                    self._work_since_yield += 8 * WORK_PER_FRAME
                     await self._handle_frame(frame_type, channel_number, payload)
-                    work_since_yield = work_since_yield + 8 * WORK_PER_FRAME
-                    may_publish = False
             except (AmqpError, StreamlogError) as error:
-                self._close_channel_or_raise(
-                    channel, AmqpError.from_error(error), frame_type, payload
+                is_method = frame_type == METHOD
+                method_id = (
+                    int.from_bytes(payload[:4]) if is_method else METHODS["basic.publish"].id
                 )
-            work_since_yield += (
-                WORK_PER_FRAME if frame_type == BODY else WORK_PER_FRAME + payload_size
-            )
-            if work_since_yield >= WORK_PER_TURN:
-                await asyncio.sleep(0)
-                work_since_yield = 0
-                may_publish = False
-        del self._stream.buffer[:byte_position]
-        return needed_bytes
+                self._close_channel_or_raise(channel, AmqpError.from_error(error), method_id)
 
     def _close_channel_or_raise(
-        self, channel: AmqpChannel | None, error: AmqpError, frame_type: int, payload: bytes
+        self, channel: AmqpChannel | None, error: AmqpError, method_id: int
     ) -> None:
         """Close the channel for an error, or raise the error if it must close the whole connection."""
-        method_id = (
-            int.from_bytes(payload[:4]) if frame_type == METHOD else METHODS["basic.publish"].id
-        )
         if channel is None or not error.closes_only_channel:
             self.failed_method_id = method_id
             raise error

@@ -73,6 +73,11 @@ class AmqpChannelPublisher:
         self._target = target
         self.expected_frame_type = HEADER
 
+    def handle_whole_message(self, method: bytes, properties: bytes, body: bytes) -> None:
+        """Publish a message whose frames have arrived together. `method` is its `basic.publish`."""
+        self.handle_publish_frame(method)
+        self._finish_message(properties, body)
+
     def handle_header_frame(self, payload: bytes) -> None:
         """Store the body size and the properties from the payload of a header frame."""
         if len(payload) < HEADER_START.size:
@@ -109,17 +114,24 @@ class AmqpChannelPublisher:
                 )
                 raise AmqpError(AmqpReplyCode.FRAME_ERROR, error_message)
             payload = bytes(self._body)
-        properties = self._properties
+        self._finish_message(self._properties, payload)
+
+    def _finish_message(self, properties: bytes, body: bytes) -> None:
+        """Publish a complete message, or add it to the channel's transaction."""
         self.expected_frame_type = METHOD
         if self._reserved_bytes:
             self._release_message_buffer()
-        if self.transaction is None:
-            self._publish(self._target, properties, payload)
-        else:
-            on_unroutable = self._return_unroutable_message if self._target.mandatory else None
-            self.transaction.add_message(
-                self._decode_and_check_envelope(self._target, properties), payload, on_unroutable
-            )
+        target = self._target
+        envelope = self._decode_and_check_envelope(target, properties)
+        if self.transaction is not None:
+            on_unroutable = self._return_unroutable_message if target.mandatory else None
+            self.transaction.add_message(envelope, body, on_unroutable)
+            return
+        publisher = self._messaging_channel.publisher
+        if not publisher.publish(envelope, body) and target.mandatory:
+            self._send_basic_return(target.exchange, target.routing_key, properties, body)
+        if self.is_in_confirm_mode:
+            self._unconfirmed_numbers[publisher.published_count] = None
 
     def _reserve_memory(self, size: int) -> None:
         self._client.held_memory.reserve(size)
@@ -149,16 +161,6 @@ class AmqpChannelPublisher:
             )
             raise AmqpError(AmqpReplyCode.PRECONDITION_FAILED, error_message)
         return envelope
-
-    def _publish(self, target: PublishTarget, properties: bytes, body: bytes) -> None:
-        publisher = self._messaging_channel.publisher
-        if (
-            not publisher.publish(self._decode_and_check_envelope(target, properties), body)
-            and target.mandatory
-        ):
-            self._send_basic_return(target.exchange, target.routing_key, properties, body)
-        if self.is_in_confirm_mode:
-            self._unconfirmed_numbers[publisher.published_count] = None
 
     def _return_unroutable_message(self, envelope: Envelope, body: bytes) -> None:
         self._send_basic_return(

@@ -12,6 +12,9 @@ from hypothesis import strategies as st
 
 from streamlog.extensions import compiled_wire
 from streamlog.model.messaging.envelope import Envelope, decode_message
+from streamlog.protocols.amqp import common_frames
+from streamlog.protocols.amqp.content import encode_content_frames
+from streamlog.protocols.amqp.methods import encode_method_frame
 from streamlog.protocols.mqtt import requests
 from streamlog.protocols.mqtt.packets import with_size_prefix
 from streamlog.protocols.nats import wire
@@ -104,6 +107,55 @@ def test_a_compiled_mqtt_packet_is_the_references(qos, version, properties, body
     assert packet == expected or (packet is None and edits)
 
 
+def amqp_message(channel, properties, body, frame_bytes_max=4_096):
+    method = encode_method_frame(channel, "basic.publish", "x", "k", 0, 0)
+    return method + encode_content_frames(channel, properties, body, frame_bytes_max)
+
+
+def amqp_acks(acks):
+    return b"".join(encode_method_frame(channel, "basic.ack", *rest) for channel, *rest in acks)
+
+
+CHANNELS = st.sampled_from([0, 1, 65_535])
+FRAME_EDITS = st.lists(st.tuples(st.integers(0, 60), st.just(1), st.binary(max_size=1)), max_size=2)
+TAGS = st.sampled_from([0, 1, 2, 3, (1 << 64) - 1])
+
+
+@given(CHANNELS, SIZED, SIZED, st.sampled_from([128, 4_096]), FRAME_EDITS, st.integers(0, 600))
+def test_a_compiled_amqp_message_is_the_references(channel, properties, body, limit, edits, size):
+    data = amqp_message(channel, properties, body, limit)
+    buffer = edited(data * 2, edits, size)
+    message = CODEC.amqp_message(buffer, limit)
+    assert message == reference(lambda each: common_frames.peek_message(each, limit), buffer)
+    if not edits and size >= len(data) and limit > 128:
+        assert message == (channel, data[7:18], properties, body, len(data))
+
+
+@given(
+    st.lists(st.tuples(CHANNELS, TAGS, st.booleans()), max_size=4), FRAME_EDITS, st.integers(0, 99)
+)
+@example([(1, (1 << 64) - 1, False), (1, 0, False)], [], 99)
+@example([(1, tag, False) for tag in range(4)], [], 99)
+@example([(1, 1, False), (2, 2, False)], [], 99)
+def test_compiled_amqp_acks_are_the_references(acks, edits, size):
+    buffer = edited(amqp_acks(acks), edits, size)
+    run = CODEC.amqp_acks(buffer, 3)
+    assert run == reference(lambda each: common_frames.peek_acks(each, 3), buffer)
+    if run and not edits:
+        assert acks[: run[2]] == [(run[0], run[1] + index, False) for index in range(run[2])]
+
+
+@given(
+    CHANNELS, SIZED, TAGS, st.booleans(), SIZED, SIZED, SIZED, st.sampled_from([127, 128, 4_096])
+)
+def test_a_compiled_amqp_delivery_is_the_references(
+    channel, start, tag, again, key, rest, body, limit
+):
+    arguments = channel, start, tag, again, key, rest, body, limit
+    expected = reference(lambda each: common_frames.encode_delivery(*each), arguments)
+    assert CODEC.amqp_delivery(*arguments) == (expected if 0 < len(body) <= limit - 8 else None)
+
+
 @given(st.text(max_size=3), st.none() | SIZED.map(lambda v: {"a": v * 4}), SIZED, BYTE_EDITS, TEXTS)
 @example("", None, bytes(1 << 14), [], b"")
 @example("a", None, b"", [], b"\x12\1b")
@@ -127,16 +179,25 @@ def test_the_compiled_code_declines_other_objects_and_leaks_nothing():
         resp.encode([b"XADD", b"key", bytes(99)], 2),
         nats_publish(b"ab", b"cd", b"ef", b"gh"),
         mqtt_publish(1, 5, b"ab", b"cd"),
+        amqp_message(1_000, b"ab", b"cd"),
+        amqp_acks([(1_000, 1_000, False)]),
     )
-    functions = CODEC.resp_command, CODEC.nats_publish, lambda data: CODEC.mqtt_packet(data, True)
+    functions = (
+        CODEC.resp_command,
+        CODEC.nats_publish,
+        lambda data: CODEC.mqtt_packet(data, True),
+        lambda data: CODEC.amqp_message(data, 99),
+        lambda data: CODEC.amqp_acks(data, 99),
+    )
     inputs = [None, *commands, *(bytearray(each[:end]) for each in commands for end in (-1, None))]
 
     def after(rounds):
         for _ in range(rounds):
             results = [[function(each) for function in functions] for each in inputs]
-        assert results[:4] == [[None] * 3] * 4
+        assert results[:6] == [[None] * 5] * 6
         for _ in range(rounds):
             assert CODEC.record_value(b"\x0a\1k\x12\2ab", 9) == (b"\x0a\1k", b"ab")
+            assert CODEC.amqp_delivery(1, *[commands[0], 1, False], *commands[:3], 999)
         gc.collect()
         return [sys.getrefcount(each) for each in inputs[1:]], tracemalloc.get_traced_memory()[0]
 

@@ -5,6 +5,6 @@
 - `pool` divides the node's connection limit among the listeners.
 - `streams` turns a socket into a stream of bytes or of length-prefixed frames.
 - `websocket_upgrade` answers a WebSocket's opening request, and `websocket` carries its messages.
-- `lean_tls` is a TLS transport with small buffers, for many mostly idle connections.
+- `lean_tls` is a TLS transport with small buffers, which encrypts large messages on a thread.
 - `keepalive` turns on TCP keepalive.
 """

@@ -178,7 +178,7 @@ class TcpListener(Acceptor):
             if self._websocket_factory
             else None
         )
-        if context is not None and self._uses_small_buffers:
+        if context is not None and self._listener_config.api in (MQTT, KAFKA):
             transport = await accept_tls(client_socket, context, websocket_layer or stream)
         else:
             transport, _ = await self._loop.connect_accepted_socket(

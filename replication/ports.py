@@ -292,8 +292,8 @@ class ServerStream(Protocol):
 class DirectStream(Protocol):
     """A client or server stream that can send and receive without waking a task for each message."""
 
-    def send_nowait(self, message: bytes) -> bool:
-        """Send a message, or return False and do nothing if `send` would wait or fail.
+    def send_nowait(self, *pieces: bytes) -> bool:
+        """Send the pieces as one message, or return False and do nothing if `send` would wait or fail.
 
         Do not call this while a task waits in `send`.
         """
@@ -309,8 +309,17 @@ class DirectStream(Protocol):
 
 
 @runtime_checkable
-class FramedStream(ServerStream, Protocol):
+class FramedStream(Protocol):
     """A connection with length-prefixed messages, whose handler can check a length before reading."""
+
+    @property
+    def call(self) -> IncomingCall:
+        """The metadata of the connection, including the caller."""
+        ...
+
+    async def receive(self) -> bytes | None:
+        """Return the next message, like `ServerStream.receive`."""
+        ...
 
     @property
     def is_closed(self) -> bool:
@@ -319,6 +328,10 @@ class FramedStream(ServerStream, Protocol):
 
     async def peek(self, count: int) -> tuple[int, bytes] | None:
         """Return the length and first `count` bytes of the next message, leaving it unread."""
+        ...
+
+    async def send(self, *pieces: bytes) -> None:
+        """Send the pieces as one message, waiting for flow control. Only one task may send at a time."""
         ...
 
     def try_send(self, message: bytes) -> bool:

@@ -12,6 +12,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable
 from typing import TypeVar
 
+from replication.pieces import Pieces, join_pieces
 from replication.ports import ClientStream, DirectStream, ServerStream
 from replication.wakeup import Wakeup
 
@@ -57,13 +58,13 @@ class StreamOutbox(ABC):
     def __init__(self) -> None:
         self._sender_wakeup = Wakeup()
         self._idle_stream: DirectStream | None = None
-        self._blocked_message: bytes | None = None
+        self._blocked_message: bytes | Pieces | None = None
         """A message that the stream could not accept without waiting."""
         self._flush_is_due = False
         self._loop: asyncio.AbstractEventLoop
 
     @abstractmethod
-    def take_next_message(self) -> bytes | None:
+    def take_next_message(self) -> bytes | Pieces | None:
         """Remove and return the next serialized message, or None if the outbox is empty."""
 
     async def drain(self, stream: ClientStream | ServerStream) -> None:
@@ -76,7 +77,7 @@ class StreamOutbox(ABC):
                 self._blocked_message = None
                 self._idle_stream = None
                 if message is not None or (message := self.take_next_message()) is not None:
-                    await stream.send(message)
+                    await stream.send(join_pieces(message))
                 else:
                     self._idle_stream = direct_stream
                     await self._sender_wakeup.wait()
@@ -90,7 +91,7 @@ class StreamOutbox(ABC):
         if stream is None:
             return
         while (message := self.take_next_message()) is not None:
-            if not stream.send_nowait(message):
+            if not stream.send_nowait(*((message,) if isinstance(message, bytes) else message)):
                 self._blocked_message = message
                 self._sender_wakeup.notify()
                 return

@@ -13,6 +13,7 @@ from typing import Any, Final
 
 from jepsen_like.fuzz.mutations import mutate_bytes, mutate_fields, mutate_message
 from jepsen_like.fuzz.runner import Check
+from replication.pieces import join_pieces
 from replication.ports import CallFailed, ServerStream, StatusCode
 from replication.transport import handshake, wire
 from replication.transport.identity import NodeIdentity
@@ -149,10 +150,8 @@ def _control_response(data: bytes) -> tuple[object, bytes]:
 
 
 def _append_request(data: bytes) -> tuple[object, bytes]:
-    appends = [
-        wire.read_append_entries(each) for each in wire.parse(pb.AppendRequest(), data).appends
-    ]
-    return appends, wire.encode_append_request(appends)
+    appends = wire.read_append_request(data)
+    return appends, join_pieces(wire.encode_append_request(appends))
 
 
 def _append_response(data: bytes) -> tuple[object, bytes]:

@@ -102,7 +102,7 @@ class _AppendReader:
                     remaining_appends = self._pass_appends_to_handler(remaining_appends[1:])
             await self._handler.wait_for_append_room()
 
-    def _handle_message(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
+    def _handle_message(self, data: bytes) -> Sequence[wire.GroupAppend] | None:
         """Pass the AppendEntries in one serialized request to the handler.
 
         Return None if reading can go on at once. Otherwise return the AppendEntries that are not
@@ -110,23 +110,21 @@ class _AppendReader:
         """
         if self._session.ended.done():
             return ()
-        remaining_appends = self._pass_appends_to_handler(
-            wire.parse(pb.AppendRequest(), data).appends
-        )
+        remaining_appends = self._pass_appends_to_handler(wire.read_append_request(data))
         return (
             remaining_appends if remaining_appends or not self._handler.has_append_room() else None
         )
 
     def _pass_appends_to_handler(
-        self, appends: Sequence[pb.AppendEntries]
-    ) -> Sequence[pb.AppendEntries]:
+        self, appends: Sequence[wire.GroupAppend]
+    ) -> Sequence[wire.GroupAppend]:
         """Pass AppendEntries to the handler in order, and return those that are left.
 
         This stops early if the handler cannot accept one yet, or if the event loop must run other work.
         """
         for append_index, append in enumerate(appends):
             if not self._appends_until_yield or not self._handler.handle_append(
-                self._node_id, *wire.read_append_entries(append)
+                self._node_id, *append
             ):
                 return appends[append_index:]
             self._appends_until_yield -= 1

@@ -11,6 +11,7 @@ from abc import abstractmethod
 from collections import deque
 from collections.abc import Callable
 
+from replication.pieces import Pieces
 from replication.raft.messages import AppendEntries, AppendEntriesResponse
 from replication.streams import StreamOutbox
 from replication.transport import wire
@@ -157,7 +158,7 @@ class AppendOutbox(PeerOutbox):
         self.queued_bytes += len(frames)
         self._schedule_send(at_once=at_once)
 
-    def take_next_message(self) -> bytes | None:
+    def take_next_message(self) -> bytes | Pieces | None:
         if not self._appends:
             return None
         appends_to_send: list[tuple[GroupId, AppendEntries, bytes]] = []

@@ -1,8 +1,8 @@
 """Serializes and parses the messages of proto/replication/v1/peer_service.proto.
 
 `peer_service_mapping` converts the fields, and this module adds the group id to each Raft message.
-An AppendRequest is encoded by hand around its entries, so that a megabyte of frames is copied only
-once. A malformed message raises ProtocolError, which ends the stream that carried it.
+An AppendRequest is encoded by hand around its entries, so that large entries are sent without a
+copy. A malformed message raises ProtocolError, which ends the stream that carried it.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from google.protobuf.message import DecodeError
 from google.protobuf.message import Message as ProtoMessage
 
 from replication.errors import ReplicationError
+from replication.pieces import Pieces, join_small_parts
 from replication.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -32,6 +33,8 @@ from replication.v1 import peer_service_pb2 as pb
 T = TypeVar("T", bound=ProtoMessage)
 ControlMessage = VoteRequest | TimeoutNow | LeadershipProbe
 ControlReply = VoteResponse | LeadershipEcho
+GroupAppend = tuple[GroupId, AppendEntries, bytes]
+"""A group's id, the Raft fields of an AppendEntries, and the unchecked bytes of its entries."""
 
 _ENTRIES_TAG = b"\x42"  # field 8 of AppendEntries, length-delimited
 _APPENDS_TAG = b"\x12"  # field 2 of AppendRequest, length-delimited
@@ -108,8 +111,8 @@ def read_control_reply(reply: pb.ControlResponse) -> list[tuple[GroupId, Message
     ]
 
 
-def encode_append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]]) -> bytes:
-    """Serialize an AppendRequest. The frames are copied only once, into the result."""
+def encode_append_request(appends: Sequence[GroupAppend]) -> bytes | Pieces:
+    """Serialize an AppendRequest. Large frames become pieces of the result as they are."""
     parts: list[bytes] = []
     for group_id, message, frames in appends:
         append_proto = mapping.append_entries_to_proto(message)
@@ -130,7 +133,7 @@ def encode_append_request(appends: Sequence[tuple[GroupId, AppendEntries, bytes]
             frames_length_varint,
             frames,
         )
-    return b"".join(parts)
+    return join_small_parts(parts)
 
 
 def _encode_varint(value: int) -> bytes:
@@ -142,13 +145,12 @@ def _encode_varint(value: int) -> bytes:
     return bytes(varint_bytes)
 
 
-def read_append_entries(append_proto: pb.AppendEntries) -> tuple[GroupId, AppendEntries, bytes]:
-    """Split a protobuf AppendEntries into its group id, its Raft fields and its unchecked entry bytes."""
-    return (
-        GroupId(append_proto.group_id),
-        mapping.append_entries_from_proto(append_proto),
-        append_proto.entries,
-    )
+def read_append_request(data: bytes) -> list[GroupAppend]:
+    """Parse an AppendRequest into its appends. Raises ProtocolError."""
+    return [
+        (GroupId(append.group_id), mapping.append_entries_from_proto(append), append.entries)
+        for append in parse(pb.AppendRequest(), data).appends
+    ]
 
 
 def add_append_reply(

@@ -9,6 +9,12 @@
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>
 
+#ifdef __linux__
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <unistd.h>
+#endif
+
 #include "crc32c.h"
 #include "frame.h"
 
@@ -399,6 +405,28 @@ FUNCTION(kafka_batches) {
                          (K)run.records, (K)run.left_out_bytes);
 }
 
+/* Files. --------------------------------------------------------------------------------------- */
+
+/* Python's `preadv` needs a mutable buffer, from which the result would have to be copied. */
+FUNCTION(read_cached) {
+#if defined(SYS_preadv2) && defined(RWF_NOWAIT) && SIZE_MAX == UINT64_MAX
+    uint64_t descriptor, offset, size;
+    if (!take_count(count, 3) || !take_number(args[0], U32, &descriptor) ||
+        !take_number(args[1], U64, &offset) || !take_number(args[2], U32, &size))
+        return declined();
+    PyObject *data = PyBytes_FromStringAndSize(NULL, (Py_ssize_t)size);
+    if (!data) return NULL;
+    struct iovec buffer = {PyBytes_AS_STRING(data), size};
+    long read_size;
+    Py_BEGIN_ALLOW_THREADS
+    read_size = syscall(SYS_preadv2, (long)descriptor, &buffer, 1L, offset, 0L, (long)RWF_NOWAIT);
+    Py_END_ALLOW_THREADS
+    if (read_size == (long)size) return data;
+    Py_DECREF(data);
+#endif
+    Py_RETURN_NONE;
+}
+
 /* The module. ---------------------------------------------------------------------------------- */
 
 #define METHOD(name) {#name, (PyCFunction)(void (*)(void))name, METH_FASTCALL, NULL}
@@ -406,7 +434,7 @@ FUNCTION(kafka_batches) {
 static PyMethodDef FUNCTIONS[] = {
     METHOD(read_header), METHOD(checksum),     METHOD(extend_checksum),
     METHOD(build_frame), METHOD(split_frames), METHOD(has_only_data),
-    METHOD(kafka_batches), {0},
+    METHOD(kafka_batches), METHOD(read_cached), {0},
 };
 
 static PyModuleDef MODULE = {PyModuleDef_HEAD_INIT, .m_name = "streamlog.extensions._frames",

@@ -70,6 +70,9 @@ class FrameCodec(Protocol):
         The tuple has the fields of that function's result.
         """
 
+    def read_cached(self, descriptor: int, offset: int, length: int, /) -> bytes | None:
+        """Read exactly `length` bytes from the page cache, like `LinuxCalls.read_cached`."""
+
 
 codec: FrameCodec | None
 codec, why_not = load_extension("streamlog.extensions._frames", Path(__file__).parent)

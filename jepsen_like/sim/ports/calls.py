@@ -292,8 +292,8 @@ class SimCall:
         self._count(message)
         self._to_client(message)
 
-    def send_nowait(self, message: bytes) -> bool:
-        if is_sent := self.down.take_window(message):
+    def send_nowait(self, *pieces: bytes) -> bool:
+        if is_sent := self.down.take_window(message := b"".join(pieces)):
             self._count(message)
             self._to_client(message)
         return is_sent

@@ -336,8 +336,8 @@ class _ClientCall:
             self._channel.forget(self)
         return message
 
-    def send_nowait(self, message: bytes) -> bool:
-        return self._call is not None and self._call.client_send_nowait(message)
+    def send_nowait(self, *pieces: bytes) -> bool:
+        return self._call is not None and self._call.client_send_nowait(b"".join(pieces))
 
     async def receive_each(self, take: Callable[[bytes], T | None]) -> T | None:
         return await receive_each_by_awaiting(self, take)

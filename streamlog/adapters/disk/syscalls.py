@@ -21,6 +21,8 @@ import sys
 from collections.abc import Sequence
 from typing import Protocol
 
+from streamlog.extensions import compiled_frames
+
 IOV_MAX = os.sysconf("SC_IOV_MAX")
 """The most buffers that one vectored call accepts (1,024 on Linux)."""
 
@@ -210,6 +212,10 @@ if sys.platform == "linux":
         def read_cached(self, descriptor: int, offset: int, length: int) -> bytes | None:
             if not self._supports_nowait:
                 return None
+            if (codec := compiled_frames.codec) and (
+                data := codec.read_cached(descriptor, offset, length)
+            ):
+                return data
             # Reusing the buffer avoids zeroing a new one. Only the bytes read are copied out.
             scratch = self._scratch_buffer if length <= SCRATCH_BYTES else bytearray(length)
             with memoryview(scratch) as scratch_view, scratch_view[:length] as view:

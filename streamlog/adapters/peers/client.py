@@ -63,8 +63,8 @@ class PeerClientStream:
         )
         return await connection.receive()
 
-    def send_nowait(self, message: bytes) -> bool:
-        return self._connection is not None and self._connection.send_nowait(message)
+    def send_nowait(self, *pieces: bytes) -> bool:
+        return self._connection is not None and self._connection.send_nowait(*pieces)
 
     async def receive_each(self, on_message: Callable[[bytes], T | None]) -> T | None:
         connection = (

@@ -20,6 +20,7 @@ from dataclasses import dataclass
 from typing import Any, ClassVar, Final, Generic, TypeVar, cast
 
 from replication.errors import invariant
+from replication.pieces import LARGE_PIECE_BYTES
 from replication.ports import CallFailed, StatusCode
 from streamlog.adapters.peers.frames import (
     FrameReader,
@@ -42,11 +43,6 @@ The limit can be exceeded by one more message.
 """
 UNSENT_BYTES_LOW: Final = 128 << 10
 """The size to which the transport's write buffer must drain before a waiting `send` continues."""
-_JOIN_BELOW_BYTES: Final = 16 << 10
-"""The size below which a message and its frame header are concatenated into one write.
-
-A larger message is written separately, to avoid a copy.
-"""
 _KEEPALIVE_IDLE_S: Final = 10
 _TCP_USER_TIMEOUT_MS: Final = 60_000
 """A connection is broken if the other end accepts no data for this long (TCP_USER_TIMEOUT). Linux
@@ -127,7 +123,7 @@ class PeerConnection(asyncio.Protocol):
                 f"a message of {len(message)} bytes is larger than max"
                 f" ({self._message_bytes_max} bytes)",
             )
-        self._write_message_frame(message)
+        self._write_message_frame(len(message), message)
         while self._writing_paused:
             invariant(self._send_waiter is None, "two senders on one stream")
             self._send_waiter = self._loop.create_future()
@@ -137,16 +133,17 @@ class PeerConnection(asyncio.Protocol):
                 self._send_waiter = None
             self._check_may_send()
 
-    def send_nowait(self, message: bytes) -> bool:
-        """Send a message, or return False if `send` would wait or fail."""
+    def send_nowait(self, *pieces: bytes) -> bool:
+        """Send the pieces as one message, or return False if `send` would wait or fail."""
+        size_bytes = sum(map(len, pieces))
         if (
             self._writing_paused
             or self._closed_for_sending
             or self._failure is not None
-            or len(message) > min(self._message_bytes_max, UNSENT_BYTES_HIGH)
+            or size_bytes > min(self._message_bytes_max, UNSENT_BYTES_HIGH)
         ):
             return False
-        self._write_message_frame(message)
+        self._write_message_frame(size_bytes, *pieces)
         return True
 
     async def receive_each(self, on_message: Callable[[bytes], T | None]) -> T | None:
@@ -273,14 +270,17 @@ class PeerConnection(asyncio.Protocol):
 
     # -- parts -------------------------------------------------------------------------------
 
-    def _write_message_frame(self, message: bytes) -> None:
+    def _write_message_frame(self, size_bytes: int, first_piece: bytes, *pieces: bytes) -> None:
         assert self._transport is not None
-        header = encode_frame_header(FrameType.MESSAGE, len(message))
-        if len(message) < _JOIN_BELOW_BYTES:
-            self._transport.write(header + message)
-        else:  # asyncio's `writelines` lacks flow control in Python 3.12.0-3.12.8 and 3.13.0-3.13.1.
+        header = encode_frame_header(FrameType.MESSAGE, size_bytes)
+        if len(first_piece) < LARGE_PIECE_BYTES:
+            self._transport.write(header + first_piece)
+        else:
             self._transport.write(header)
-            self._transport.write(message)
+            self._transport.write(first_piece)
+        # asyncio's `writelines` lacks flow control in Python 3.12.0-3.12.8 and 3.13.0-3.13.1.
+        for piece in pieces:
+            self._transport.write(piece)
 
     def _handle_frame(self, frame_type: FrameType, payload: bytes) -> None:
         if frame_type is not FrameType.MESSAGE:

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Final, cast
 
+from replication.pieces import join_small_parts
 from replication.ports import CallFailed, IncomingCall, StatusCode, StreamHandler
 from replication.wakeup import Wakeup
 from streamlog.model.proxy_header import has_proxy_signature
@@ -28,11 +29,6 @@ This gives the handler time for requests that arrived earlier (acks=0), and the 
 the last response.
 """
 _LENGTH_PREFIX_BYTES: Final = 4
-_JOIN_BELOW_BYTES: Final = 256 << 10
-"""The size below which a message and its length prefix are concatenated into one write.
-
-A larger message is written separately, because the copy would cost more than a system call.
-"""
 
 
 class SocketStream(asyncio.Protocol):
@@ -224,16 +220,12 @@ class LengthPrefixedStream(SocketStream):
         self._wanted_bytes = 0
         return frame
 
-    async def send(self, message: bytes) -> None:
-        length_prefix = len(message).to_bytes(_LENGTH_PREFIX_BYTES)
-        for part in (
-            (length_prefix + message,)
-            if len(message) < _JOIN_BELOW_BYTES
-            else (length_prefix, message)
-        ):
+    async def send(self, *pieces: bytes) -> None:
+        message = join_small_parts((sum(map(len, pieces)).to_bytes(_LENGTH_PREFIX_BYTES), *pieces))
+        for piece in (message,) if isinstance(message, bytes) else message:
             if self._transport.is_closing():
                 return
-            self._transport.write(part)
+            self._transport.write(piece)
         if self._output_drained is not None:
             await self._output_drained.wait()
 

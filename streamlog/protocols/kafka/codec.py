@@ -25,6 +25,7 @@ from itertools import groupby
 from operator import attrgetter
 from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
+from replication.pieces import LARGE_PIECE_BYTES
 from streamlog.model.varint import varint
 
 ELEMENTS_MAX: Final = 65_536
@@ -97,12 +98,17 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     None is written as empty where the version does not allow null. A string is truncated at
     STRING_BYTES_MAX, because an error message may quote a string that is already that long.
     """
+    return b"".join(encode_parts(message, version, header))
+
+
+def encode_parts(message: Message, version: int, header: bytes = b"") -> list[bytes]:
+    """Encode a message like `encode`, but do not join its fields, and so copy none of them."""
     parts = [header]
     message_class: type = type(message)
     _structure_codec(message_class, version, version in message.FLEXIBLE).write(
         parts.append, message
     )
-    return b"".join(parts)
+    return parts
 
 
 def encode_array_element(element: object, message_class: type[Message], version: int) -> bytes:
@@ -126,12 +132,13 @@ def decode(kind: type[MessageT], version: int, data: bytes, at: int = 0) -> Mess
 class KafkaMessageReader:
     """Decodes the fields of a Kafka message from bytes, in order. Every method can raise Malformed."""
 
-    __slots__ = ("data", "element_count", "position")
+    __slots__ = ("data", "element_count", "position", "shares_large_blobs")
 
     def __init__(self, data: bytes, at: int = 0) -> None:
         self.data = data
         self.position = at
         self.element_count = 0
+        self.shares_large_blobs = False
 
     def read_message(self, message_class: type[MessageT], version: int) -> MessageT:
         structure_class: type = message_class
@@ -146,6 +153,15 @@ class KafkaMessageReader:
         if self.position > len(self.data):
             raise self.truncated_data_error(size)
         return self.data[start : self.position]
+
+    def read_blob(self, size: int) -> bytes | memoryview:
+        """Read a field of bytes. With `shares_large_blobs`, a large one is a view of the data."""
+        if size < LARGE_PIECE_BYTES or not self.shares_large_blobs:
+            return self.read_bytes(size)
+        self.position += size
+        if self.position > len(self.data):
+            raise self.truncated_data_error(size)
+        return memoryview(self.data)[self.position - size : self.position]
 
     def truncated_data_error(self, size: int) -> Malformed:
         """Return the error for a value of `size` bytes that runs past the end of the data.
@@ -433,7 +449,7 @@ def _length_prefixed_codec(
                 raise Malformed(f"the field before byte {reader.position} must not be null")
             return None
         if read_element is None:
-            return reader.read_string(size) if is_string else reader.read_bytes(size)
+            return reader.read_string(size) if is_string else reader.read_blob(size)
         elements = []
         for _ in reader.count_elements(size):
             elements.append(read_element(reader))  # noqa: PERF401 - a comprehension is one more call

@@ -17,8 +17,9 @@ import asyncio
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Any, Final
+from typing import Any, Final, cast
 
+from replication.pieces import Pieces
 from replication.ports import CallFailed, Clock, FramedStream, UnaryHandler
 from streamlog.access.permit import UserPermit
 from streamlog.access.quotas import KEEP_ALIVE_METHODS
@@ -368,7 +369,7 @@ class KafkaServerConnection:
 
         Return None if the client expects no response.
         """
-        return _encode_response(*request, deferred_response.response())
+        return cast("bytes | None", _encode_response(*request, deferred_response.response()))
 
     def try_send(self, encoded_response: bytes | None) -> bool:
         """Send an encoded response if that is possible without waiting. Return whether it was sent."""
@@ -378,24 +379,25 @@ class KafkaServerConnection:
             len(encoded_response) <= SMALL_FRAME_BYTES and self._stream.try_send(encoded_response)
         )
 
-    async def send(self, answer: bytes | None) -> None:
+    async def send(self, answer: bytes | Pieces | None) -> None:
         """Send an encoded response, and wait until the client has room for more."""
         self._last_active_ms = self._node_state.clock.monotonic_ms()
         if answer is None:
             return
         self._check_open()
-        if len(answer) <= SMALL_FRAME_BYTES:
-            await self._stream.send(answer)
+        pieces = (answer,) if isinstance(answer, bytes) else answer
+        if (size_bytes := sum(map(len, pieces))) <= SMALL_FRAME_BYTES:
+            await self._stream.send(*pieces)
             return
         response_budget = self._node_state.response_budget
         user = self._user
-        response_budget.overdraw(len(answer), user)
+        response_budget.overdraw(size_bytes, user)
         self._budget_held_since_ms[response_budget] = self._last_active_ms
         try:
-            await self._stream.send(answer)
+            await self._stream.send(*pieces)
         finally:
             del self._budget_held_since_ms[response_budget]
-            response_budget.give_back(len(answer), user)
+            response_budget.give_back(size_bytes, user)
 
     def on_request_ended(self, request: _OpenRequest) -> None:
         """Record the end of a Produce request in the call metrics."""
@@ -426,7 +428,7 @@ def _is_heartbeat_or_lease_api(api: AnyApi) -> bool:
 
 def _encode_response(
     admitted_request: _AdmittedRequest, frame: KafkaRequestFrame, response: Message | None
-) -> bytes | None:
+) -> bytes | Pieces | None:
     if admitted_request.throttle is not None:
         _apply_quota(
             admitted_request.throttle,

@@ -13,8 +13,10 @@ import struct
 from dataclasses import dataclass
 from typing import Final
 
-from streamlog.protocols.kafka.codec import KafkaMessageReader, Malformed, Message, encode
+from replication.pieces import Pieces, join_small_parts
+from streamlog.protocols.kafka.codec import KafkaMessageReader, Malformed, Message, encode_parts
 from streamlog.protocols.kafka.messages.api_versions import ApiVersionsRequest
+from streamlog.protocols.kafka.messages.fetch import FetchRequest
 from streamlog.protocols.kafka.messages.produce import ProduceRequest
 from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticateResponse
 
@@ -59,17 +61,22 @@ class KafkaRequestFrame:
             )
         if version in request_class.FLEXIBLE:
             reader.skip_tagged_fields()
+        reader.shares_large_blobs = request_class is ProduceRequest
         body = reader.read_message(request_class, version)
         return cls(version, correlation_id, client_id, body, reader.element_count)
 
-    def encode_response(self, response: Message) -> bytes | None:
-        """Encode the response to this request, with the request's version and correlation id."""
+    def encode_response(self, response: Message) -> bytes | Pieces | None:
+        """Encode the response to this request, with the request's version and correlation id.
+
+        Only a response to Fetch may come in pieces, which leaves its records uncopied.
+        """
         version = self.version if self.version in response.VERSIONS else 0
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
         header = self.correlation_id.to_bytes(4, signed=True)
         if has_tags:
             header += b"\0"  # There are no tagged fields.
-        return encode(response, version, header)
+        parts = encode_parts(response, version, header)
+        return join_small_parts(parts) if response.KEY == FetchRequest.KEY else b"".join(parts)
 
 
 def peek_acks_and_timeout(frame_prefix: bytes) -> tuple[int, int]:
@@ -104,7 +111,7 @@ class BareSaslTokenFrame(KafkaRequestFrame):
 
     __slots__ = ()
 
-    def encode_response(self, response: Message) -> bytes | None:
+    def encode_response(self, response: Message) -> bytes | Pieces | None:
         """Return the node's next SASL token, or None if the login failed.
 
         Raw tokens cannot carry an error, so the client only sees its connection close.

@@ -116,7 +116,6 @@ class _MessageFramedStream:
     def __init__(self, stream: ServerStream) -> None:
         self._stream = stream
         self.call = stream.call
-        self.send = stream.send
         self._next_message: bytes | None = None
         self.is_closed = False
 
@@ -129,6 +128,9 @@ class _MessageFramedStream:
             if self._next_message is None
             else (len(self._next_message), self._next_message[:count])
         )
+
+    async def send(self, *pieces: bytes) -> None:
+        await self._stream.send(b"".join(pieces))
 
     def try_send(self, message: bytes) -> bool:
         del message  # Such a network does not tell whether a send would wait.

@@ -200,7 +200,7 @@ def _encode_header(base_offset: int, header_under_crc: bytes, payload: bytes) ->
     )
 
 
-def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDraft:
+def parse_produced_batch(batch: bytes | memoryview, topic_id: int, partition: int) -> BatchDraft:
     """Check the header and CRC of a producer's Kafka batch, and convert it for appending to the log.
 
     The records are checked later, by `append_kafka`. Raises CORRUPT_BATCH or INVALID_BATCH.
@@ -214,8 +214,8 @@ def parse_produced_batch(batch: bytes, topic_id: int, partition: int) -> BatchDr
         raise invalid_field_error(
             "the batch's length", length, f"{actual_length}: one whole batch for a partition"
         )
-    header_under_crc = batch[_HEADER_OUTSIDE_CRC.size : HEADER_BYTES]
-    payload = batch[HEADER_BYTES:]
+    header_under_crc = bytes(batch[_HEADER_OUTSIDE_CRC.size : HEADER_BYTES])
+    payload = bytes(batch[HEADER_BYTES:])
     if crc != (computed_crc := _crc(header_under_crc, payload)):
         raise StreamlogError(
             Reason.CORRUPT_BATCH,

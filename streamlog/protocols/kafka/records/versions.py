@@ -39,7 +39,7 @@ async def convert_message_sets(
         ):
             with suppress(MalformedPayload):
                 partition_data.records = await node_services.worker.run(
-                    partial(message_set_to_batch, partition_data.records or b"")
+                    partial(message_set_to_batch, bytes(partition_data.records or b""))
                 )
 
 

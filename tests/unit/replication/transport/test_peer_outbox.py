@@ -13,7 +13,7 @@ A, B = ReplicaId(1), ReplicaId(2)
 APPEND = AppendEntries(A, B, Term(1), LogPosition(Term(0), Position(0)), Position(0), Position(0))
 
 
-def _sizes(data: bytes | None) -> list[int]:
+def _sizes(data):
     assert data is not None
     return [len(a.entries) for a in wire.parse(pb.AppendRequest(), data).appends]
 

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from itertools import product
+
 import pytest
 
+from replication.pieces import join_pieces
 from replication.raft.messages import (
     AppendEntries,
     AppendEntriesResponse,
@@ -83,8 +86,11 @@ def test_appends_written_by_hand_are_what_protobuf_reads() -> None:
             b"y" * 70_000,
         ),
     ]
-    read = wire.parse(pb.AppendRequest(), wire.encode_append_request(appends))
-    assert [wire.read_append_entries(append) for append in read.appends] == appends
+    for count in range(1, 4):
+        for chosen in product(appends, repeat=count):
+            data = join_pieces(wire.encode_append_request(chosen))
+            assert wire.read_append_request(data) == list(chosen)
+    assert any(piece is appends[2][2] for piece in wire.encode_append_request(appends))
 
 
 def test_append_replies() -> None:

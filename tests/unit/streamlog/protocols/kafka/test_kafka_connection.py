@@ -208,7 +208,9 @@ def stalled_sockets(initialize):
 
     def initialized(frames, stream):
         initialize(frames, stream)
-        frames.send = lambda data: asyncio.Event().wait() if data[50_000:] else stream.send(data)
+        frames.send = lambda *data: (
+            asyncio.Event().wait() if b"".join(data)[50_000:] else stream.send(*data)
+        )
 
     return initialized
 

@@ -24,7 +24,7 @@ from benchmarks.kafka_drivers import CONFLUENT, JAVA
 from benchmarks.peers.kafka import KafkaWithShareGroups
 from benchmarks.peers.mosquitto import Mosquitto
 from benchmarks.peers.nats import CoreNats, Nats, SingleNats
-from benchmarks.peers.prototype import Prototype
+from benchmarks.peers.prototype import Prototype, SinglePrototype
 from benchmarks.peers.rabbitmq import RabbitMq, RabbitMqWithMqtt
 from benchmarks.peers.redis import Redis
 from benchmarks.platform import Platform, SingleNode
@@ -36,7 +36,8 @@ STREAMLOG, KAFKA, NATS, RABBITMQ = (
 )
 KAFKA_FSYNC = Side("Kafka with fsync", KafkaWithShareGroups, {"flush.messages": "1"})
 MOSQUITTO, RABBITMQ_MQTT = (Side(kind.name, kind) for kind in (Mosquitto, RabbitMqWithMqtt))
-REDIS, ONE_NODE, PROTOTYPE = (Side(kind.name, kind) for kind in (Redis, SingleNode, Prototype))
+REDIS, ONE_NODE = (Side(kind.name, kind) for kind in (Redis, SingleNode))
+PROTOTYPE, SINGLE_PROTOTYPE = (Side(kind.name, kind) for kind in (Prototype, SinglePrototype))
 P99 = Line("  p99 [ms]", "p99_ms")
 
 
@@ -57,6 +58,7 @@ def _cpu(prefix: str = "") -> list[Line]:
 
 def _kafka_client(client: str) -> dict[str, Workload]:
     sides, level = (STREAMLOG, KAFKA, KAFKA_FSYNC), _at_least(1.1, KAFKA)
+    others = (PROTOTYPE,) if client == CONFLUENT else ()
     produce_goals = {"zstd": level, "none": _at_least(0.9, KAFKA) + _at_least(1.7, KAFKA_FSYNC)}
     latency = _at_most(1.7, KAFKA) + _at_most(1, KAFKA_FSYNC)
     return {
@@ -69,11 +71,13 @@ def _kafka_client(client: str) -> dict[str, Workload]:
                 *_cpu(),
             ],
             sides,
+            others,
         ),
         f"{client}-single": Workload(
             partial(kafka_clients.crowd, client=client, clients=1),
             [Line(f"{client}: one at a time, p50 [ms]", "p50_ms", latency), P99, *_cpu()],
             sides,
+            others,
         ),
     } | {
         f"{client}-{name}": Workload(
@@ -89,6 +93,7 @@ def _kafka_client(client: str) -> dict[str, Workload]:
                 *_cpu("read_"),
             ],
             sides,
+            others,
         )
         for name, compression in (("zstd", "zstd"), ("uncompressed", "none"))
     }
@@ -112,6 +117,7 @@ KAFKA_CLIENTS = {
             _cpu()[1],
         ],
         (STREAMLOG, KAFKA),
+        (PROTOTYPE,),
     ),
 }
 
@@ -221,7 +227,7 @@ QUEUES = {
     "queue-50": _queue(50, 10, goal=1.5),
     "queue-latency": Workload(
         queues.latency,
-        [Line("publish to delivery, p50 [ms]", "p50_ms", _at_most(1.2, RABBITMQ)), P99],
+        [Line("publish to delivery, p50 [ms]", "p50_ms", _at_most(1.2, RABBITMQ)), P99, *_cpu()],
         (STREAMLOG, RABBITMQ),
         (KAFKA,),
     ),
@@ -277,6 +283,7 @@ AMQP = {
             P99,
             _cpu()[1],
         ],
+        more_sides=(PROTOTYPE,),
     ),
     "amqp-exclusive": _amqp(
         amqp.exclusive,
@@ -442,7 +449,7 @@ def _relay(qos: int, nodes: str, sides: Sequence[Side]) -> Workload:
             Line(f"{title}: one at a time, p50 [ms]", "p50_ms", latency_goals),
             P99,
         ],
-        (*sides, PROTOTYPE) if has_goals else sides,
+        (*sides, SINGLE_PROTOTYPE) if has_goals else sides,
     )
 
 
@@ -492,7 +499,7 @@ def _requests(nodes: str, sides: Sequence[Side], goals: Sequence[Goal] = ()) -> 
 
 
 REDIS_CLIENTS = {
-    "redis-one-node": _xadd("one node", (ONE_NODE, REDIS, PROTOTYPE), goal=0.7),
+    "redis-one-node": _xadd("one node", (ONE_NODE, REDIS, SINGLE_PROTOTYPE), goal=0.7),
     "redis-streams": _xadd("three nodes", (STREAMLOG,)),
 }
 NATS_CLIENTS = {

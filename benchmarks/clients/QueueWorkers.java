@@ -85,6 +85,8 @@ public class QueueWorkers {
     }
 
     static Map<String, Double> latency(int messages, double perS) throws Exception {
+        long[] own = {ProcessHandle.current().pid()};
+        double nodesCpu = cpuUs(pids), cpu = cpuUs(own);
         long begin = System.nanoTime();
         for (int number = 0; number < 2 * messages; number++) {
             LockSupport.parkNanos(begin + (long) (number * 1e9 / perS) - System.nanoTime());
@@ -92,7 +94,11 @@ public class QueueWorkers {
         }
         until(() -> latenciesNs.size() == published);
         var ascending = new TreeMap<>(latenciesNs).values().stream().skip(published - messages).sorted().toList();
-        return Map.of("p50_ms", ascending.get(messages / 2) / 1e6, "p99_ms", ascending.get(messages * 99 / 100) / 1e6);
+        return Map.of(
+            "p50_ms", ascending.get(messages / 2) / 1e6,
+            "p99_ms", ascending.get(messages * 99 / 100) / 1e6,
+            "client_cpu_us", (cpuUs(own) - cpu) / (2 * messages),
+            "nodes_cpu_us", (cpuUs(pids) - nodesCpu) / (2 * messages));
     }
 
     static void publish() throws Exception {

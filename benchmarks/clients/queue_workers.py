@@ -162,11 +162,13 @@ async def latency(
     crew = Workers(bootstrap, topic, workers, prefetch, ack_every=1)
     await crew.fill(warm_up, pids)
     messages, begin = int(per_s * seconds), time.monotonic()
+    stop = stopwatch(pids)
     for number in range(2 * messages):
         await asyncio.sleep(begin + number / per_s - time.monotonic())
         crew.publish()
     await crew.until_done(crew.published)
-    return percentiles_ms(ns / 1e9 for _, ns in sorted(crew.latencies_ns.items())[-messages:])
+    timed = sorted(crew.latencies_ns.items())[-messages:]
+    return stop(2 * messages) | percentiles_ms(ns / 1e9 for _, ns in timed)
 
 
 async def schedule(bootstrap: str, topic: str, messages: int, delay_s: float) -> Figures:

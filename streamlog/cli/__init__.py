@@ -12,6 +12,7 @@ Each subpackage holds one family of commands. The programs behind the larger com
 - `progress` shows status lines, `watching` implements `--watch`, and `confirm` asks for confirmation.
 - `names` suggests names for typos, and `completion` completes names in the shell.
 - `streams` handles closed standard streams, and `http_endpoint` opens the socket of an HTTP server.
+- `rest_gateway` runs a gateway that serves a REST API.
 - `certs`, `console`, `outbox`, `profile`, `servicebus` and `version` hold the commands of those names.
   `cluster_file` holds `apply` and `dump`.
 """

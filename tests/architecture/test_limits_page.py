@@ -25,6 +25,7 @@ from streamlog.gateways.pubsub import leases as pubsub_leases
 from streamlog.gateways.pubsub import messages as pubsub_messages
 from streamlog.gateways.pubsub import topics as pubsub_topics
 from streamlog.gateways.registry import application as registry_gateway
+from streamlog.gateways.rest import application as rest_gateway
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
 from streamlog.messaging import (
@@ -217,7 +218,7 @@ CONSTANTS = {
     "Calls in progress at the registry": registry_service.CALLS_BYTES_MAX,
     "Ids of subjects that a node": validation.ID_CACHE_BYTES_MAX,
     "Text of the schemas that a node": validation.SCHEMA_CACHE_BYTES_MAX,
-    "Connections to a registry gateway": registry_gateway.CONNECTIONS_MAX,
+    "Connections to a registry gateway": rest_gateway.CONNECTIONS_MAX,
     "Size of a request to a registry": registry_gateway.BODY_BYTES_MAX,
     "Logins whose connections a registry": gateway_logins.CLIENTS_MAX,
     "Size of a Pub/Sub filter": pubsub_filters.FILTER_BYTES_MAX,

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from enum import IntEnum
+from http import HTTPStatus
 from typing import Final
 
-from streamlog.client import ClientError, ConnectionLost
-from streamlog.client.errors import message_without_grpc_prefix
-from streamlog.gateways.logins import is_refused_login
+from streamlog.client import ClientError
+from streamlog.gateways.rest.errors import HttpRefusal, explain_client_error
 from streamlog.model.errors import Reason
 
 
@@ -65,15 +65,14 @@ _MESSAGE_PREFIXES: Final = {
 """Confluent's wording for some errors. Messages begin with it, because programs look for it."""
 
 
-class RestError(Exception):
+class RestError(HttpRefusal):
     """An error response of the REST API, with Confluent's error code."""
 
     def __init__(self, code: ConfluentErrorCode, message: str) -> None:
         if code in _MESSAGE_PREFIXES:
             message = f"{_MESSAGE_PREFIXES[code]} {message}"
-        super().__init__(message)
+        super().__init__(HTTPStatus(code.http_status), message)
         self.code = code
-        self.message = message
 
 
 _CODES_BY_REASON: Final = {
@@ -109,21 +108,19 @@ _VERSION_CODE_BY_SUBJECT_CODE: Final = {
 }
 
 
-def as_rest_error(error: ClientError) -> RestError:
-    """Convert an error of the cluster client to an error of Confluent's REST API.
+def as_rest_error(error: HttpRefusal | ClientError) -> RestError:
+    """Convert a refusal, or an error of the cluster client, to an error of Confluent's REST API.
 
     If it is unknown whether the request took effect, the HTTP status is always 500 or above.
     """
-    message = message_without_grpc_prefix(error)
-    if isinstance(error, ConnectionLost) and not error.indefinite:
-        message = f"the gateway cannot reach the cluster: {message}"
-    message = message[:1].upper() + message[1:]
+    if isinstance(error, RestError):
+        return error
+    if isinstance(error, HttpRefusal):
+        codes = (code for code in ConfluentErrorCode if code.http_status == error.status)
+        return RestError(min(codes), error.message)
+    message = explain_client_error(error)
     if error.indefinite:
-        return RestError(
-            ConfluentErrorCode.TIMEOUT, f"The request may or may not have taken effect. {message}"
-        )
-    if is_refused_login(error):
-        return RestError(ConfluentErrorCode.UNAUTHORIZED, message)
+        return RestError(ConfluentErrorCode.TIMEOUT, message)
     code = _CODES_BY_REASON.get(error.reason, ConfluentErrorCode.STORE_ERROR)
     if error.metadata.get("version"):
         code = _VERSION_CODE_BY_SUBJECT_CODE.get(code, code)

@@ -6,7 +6,6 @@ import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, TypeVar
-from urllib.parse import unquote_to_bytes
 
 from streamlog.client import Admin, RegisteredSchema, SubjectConfig, SubjectVersion
 from streamlog.client.operate.schemas import COMPATIBILITY_LEVELS, SCHEMA_TYPES, SUBJECT_MODES
@@ -343,32 +342,3 @@ ROUTES: Final[Mapping[str, Mapping[str, Handler]]] = {
     "/mode": _MODE_HANDLERS,
     "/mode/{subject}": _MODE_HANDLERS,
 }
-_ROUTE_PATTERNS: Final = {
-    re.compile(re.sub(r"{(\w+)}", r"(?P<\1>[^/]+)", path.rstrip("/")).encode() + b"/?"): handlers
-    for path, handlers in ROUTES.items()
-}
-
-
-def match_route(method: str, raw_path: bytes) -> tuple[Handler, dict[str, str]]:
-    """Return the handler and the decoded variables of a path. Raises RestError.
-
-    The path is matched before it is decoded, because a subject's name may contain slashes.
-    """
-    for pattern, handlers in _ROUTE_PATTERNS.items():
-        if match := pattern.fullmatch(raw_path):
-            if method not in handlers:
-                error_message = f"This path accepts only {', '.join(handlers)}."
-                raise RestError(ConfluentErrorCode.METHOD_NOT_ALLOWED, error_message)
-            try:
-                path_variables = {
-                    name: unquote_to_bytes(raw_value).decode()
-                    for name, raw_value in match.groupdict().items()
-                }
-            except UnicodeDecodeError:
-                raise RestError(
-                    ConfluentErrorCode.BAD_REQUEST, "The path is not valid UTF-8."
-                ) from None
-            return handlers[method], path_variables
-    raise RestError(
-        ConfluentErrorCode.NOT_FOUND, "streamlog's schema registry does not serve this path."
-    )

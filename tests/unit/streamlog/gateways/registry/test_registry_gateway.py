@@ -9,10 +9,10 @@ import pytest
 from jepsen_like.sim.ports.scheduler import silence
 from streamlog.client import ClientError, ConnectionLost, Security
 from streamlog.gateways import logins
-from streamlog.gateways.registry import application
 from streamlog.gateways.registry.application import RegistryApplication
 from streamlog.gateways.registry.errors import as_rest_error
-from streamlog.gateways.registry.logins import RegistryLogins
+from streamlog.gateways.rest import application
+from streamlog.gateways.rest.logins import RestLogins
 from streamlog.model.errors import Reason
 from tests.support.simulated.client_world import PASSWORD, ClientWorld, simulated
 
@@ -42,7 +42,7 @@ class Gateway:
             self.clients.append(admin)
             return admin
 
-        self.logins = RegistryLogins(Security(), connect)
+        self.logins = RestLogins(Security(), connect)
         self.application = RegistryApplication(self.logins, anonymous)
 
     async def status(self, authorization="", method="GET", path="/subjects", **options):

@@ -4,18 +4,19 @@ from __future__ import annotations
 
 from base64 import b64decode
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from dataclasses import replace
+from http import HTTPStatus
 
-from streamlog.client import Admin, Security
+from streamlog.client import Admin, AuthenticationFailed, Security
 from streamlog.gateways.logins import GatewayLogin, LoginCache, TooManyLogins
-from streamlog.gateways.registry.errors import ConfluentErrorCode, RestError
+from streamlog.gateways.rest.errors import HttpRefusal
 from streamlog.model.access.entries import API_KEY_PREFIX
 from streamlog.model.shares import ANONYMOUS
 
 
-class RegistryLogins:
-    """Provides a cluster client for each caller of the registry, by its Authorization header.
+class RestLogins:
+    """Provides a cluster client for each caller of a REST API, by its Authorization header.
 
     From `trust`, only the CA file and the TLS flag are used, because a login or a client certificate in
     it would apply to every caller.
@@ -31,15 +32,22 @@ class RegistryLogins:
     async def use_login(
         self, authorization: str, address: str
     ) -> AsyncIterator[GatewayLogin[Admin]]:
-        """Yield the caller's login for one request. Raises RestError or ClientError."""
-        if _has_no_credentials(authorization):
+        """Yield the caller's login for one request. Raises HttpRefusal or ClientError."""
+        if _has_no_credentials(authorization) or await self._is_cluster_unsecured():
             yield self._anonymous_login
             return
         try:
             async with self._login_cache.use_login(authorization, address) as login:
                 yield login
         except TooManyLogins as error:
-            raise RestError(ConfluentErrorCode.TOO_MANY_REQUESTS, str(error)) from None
+            raise HttpRefusal(HTTPStatus.TOO_MANY_REQUESTS, str(error)) from None
+
+    async def _is_cluster_unsecured(self) -> bool:
+        """Return whether the cluster has neither TLS nor logins. Tools then send made-up credentials."""
+        if not self._tls_settings.uses_tls:
+            with suppress(AuthenticationFailed):
+                return (await self._anonymous_login.client.who_am_i()).authentication == "off"
+        return False
 
     async def aclose(self) -> None:
         """Close all connections."""
@@ -50,8 +58,8 @@ class RegistryLogins:
         try:
             return self._connect(_security_from_header(self._tls_settings, authorization))
         except ValueError as error:
-            raise RestError(
-                ConfluentErrorCode.UNAUTHORIZED, f"The login cannot be used: {error}."
+            raise HttpRefusal(
+                HTTPStatus.UNAUTHORIZED, f"The login cannot be used: {error}."
             ) from None
 
 

@@ -118,6 +118,7 @@ if TYPE_CHECKING:
         MessagingConsumer,
         MessagingQueue,
         MessagingUsage,
+        TakenMessage,
         VirtualHost,
     )
     from streamlog.client.operate.metric_history import Series, TopicRates
@@ -301,6 +302,7 @@ __all__ = [
     "TableChange",
     "TableFull",
     "TableWatch",
+    "TakenMessage",
     "TimeLimitExceeded",
     "TlsFailed",
     "TopicDescription",

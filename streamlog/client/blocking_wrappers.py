@@ -43,6 +43,7 @@ from streamlog.client.operate.messaging_views import (
     MessagingConsumer,
     MessagingQueue,
     MessagingUsage,
+    TakenMessage,
     VirtualHost,
 )
 from streamlog.client.operate.metric_history import Series, TopicRates
@@ -985,6 +986,36 @@ class AdminWrappers:
                 name, vhost=vhost, if_unused=if_unused, if_empty=if_empty
             )
         )
+
+    @wrapper_of(Admin.publish_message)
+    def publish_message(
+        self,
+        exchange: str,
+        routing_key: str,
+        body: bytes,
+        *,
+        vhost: str = "/",
+        properties: Mapping[str, Any] | None = None,
+    ) -> bool:
+        """Publish one message to an exchange, and wait until it is stored. This suits tests.
+
+        The asyncio client's [`Admin.publish_message`][streamlog.client.Admin.publish_message] has the details.
+        """
+        return self._loop_calls.run(
+            self._aio.publish_message(
+                exchange, routing_key, body, vhost=vhost, properties=properties
+            )
+        )
+
+    @wrapper_of(Admin.take_messages)
+    def take_messages(
+        self, queue: str, count: int = 1, *, vhost: str = "/", then: str = "requeue"
+    ) -> list[TakenMessage]:
+        """Take the first messages of a queue in a virtual host. This counts as their delivery.
+
+        The asyncio client's [`Admin.take_messages`][streamlog.client.Admin.take_messages] has the details.
+        """
+        return self._loop_calls.run(self._aio.take_messages(queue, count, vhost=vhost, then=then))
 
     @wrapper_of(Admin.list_bindings)
     def list_bindings(

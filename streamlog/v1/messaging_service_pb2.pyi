@@ -1,3 +1,4 @@
+from streamlog.v1 import error_pb2 as _error_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -467,3 +468,59 @@ class ListConsumersResponse(_message.Message):
     next_page_token: str
     unreachable_node_ids: _containers.RepeatedScalarFieldContainer[int]
     def __init__(self, consumers: _Optional[_Iterable[_Union[ConsumerSummary, _Mapping]]] = ..., next_page_token: _Optional[str] = ..., unreachable_node_ids: _Optional[_Iterable[int]] = ...) -> None: ...
+
+class PublishMessageRequest(_message.Message):
+    __slots__ = ("vhost", "exchange", "routing_key", "properties_json", "body")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    PROPERTIES_JSON_FIELD_NUMBER: _ClassVar[int]
+    BODY_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    exchange: str
+    routing_key: str
+    properties_json: str
+    body: bytes
+    def __init__(self, vhost: _Optional[str] = ..., exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., properties_json: _Optional[str] = ..., body: _Optional[bytes] = ...) -> None: ...
+
+class PublishMessageResponse(_message.Message):
+    __slots__ = ("routed", "refusal")
+    ROUTED_FIELD_NUMBER: _ClassVar[int]
+    REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    routed: bool
+    refusal: _error_pb2.Error
+    def __init__(self, routed: bool = ..., refusal: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class TakeMessagesRequest(_message.Message):
+    __slots__ = ("vhost", "queue", "count", "then")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    THEN_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    queue: str
+    count: int
+    then: str
+    def __init__(self, vhost: _Optional[str] = ..., queue: _Optional[str] = ..., count: _Optional[int] = ..., then: _Optional[str] = ...) -> None: ...
+
+class TakenMessage(_message.Message):
+    __slots__ = ("exchange", "routing_key", "properties_json", "body", "redelivered", "messages_left")
+    EXCHANGE_FIELD_NUMBER: _ClassVar[int]
+    ROUTING_KEY_FIELD_NUMBER: _ClassVar[int]
+    PROPERTIES_JSON_FIELD_NUMBER: _ClassVar[int]
+    BODY_FIELD_NUMBER: _ClassVar[int]
+    REDELIVERED_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_LEFT_FIELD_NUMBER: _ClassVar[int]
+    exchange: str
+    routing_key: str
+    properties_json: str
+    body: bytes
+    redelivered: bool
+    messages_left: int
+    def __init__(self, exchange: _Optional[str] = ..., routing_key: _Optional[str] = ..., properties_json: _Optional[str] = ..., body: _Optional[bytes] = ..., redelivered: bool = ..., messages_left: _Optional[int] = ...) -> None: ...
+
+class TakeMessagesResponse(_message.Message):
+    __slots__ = ("messages",)
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedCompositeFieldContainer[TakenMessage]
+    def __init__(self, messages: _Optional[_Iterable[_Union[TakenMessage, _Mapping]]] = ...) -> None: ...

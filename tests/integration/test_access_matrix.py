@@ -133,6 +133,11 @@ CASES: dict[str, tuple[str, dict[str, Any]]] = {
     "DeclareMessagingQueue": (f"CREATE {ON_MAILS}", MAILS),
     "PurgeMessagingQueue": (f"READ {ON_MAILS}", MAILS),
     "DeleteMessagingQueue": (f"DELETE {ON_MAILS}", MAILS),
+    "PublishMessage": (f"WRITE {ON_EVENTS}", {"vhost": "/", "exchange": "events"}),
+    "TakeMessages": (
+        f"READ {ON_MAILS}",
+        {"vhost": "/", "queue": "mails", "count": 1, "then": "requeue"},
+    ),
     "CloseConnection": (ALTER, {"connection_id": f"1-{0:016}"}),
     **dict.fromkeys(("DescribeMqtt", "ListMqttSessions"), (DESCRIBE, {})),
     "DeleteMqttSession": (ALTER, {"vhost": "/", "client_id": "lamp"}),

@@ -9,9 +9,10 @@ from typing import Any, Final
 
 from google.protobuf.message import Message
 
-from streamlog.client.arguments import check_text
+from streamlog.client.arguments import check_text, checked_uint32
 from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.connections.connection import ResponseT, fetch_all_pages
+from streamlog.client.errors import error_from_proto
 from streamlog.client.operate.messaging_views import (
     ClusterListing,
     Exchange,
@@ -20,6 +21,7 @@ from streamlog.client.operate.messaging_views import (
     MessagingConsumer,
     MessagingQueue,
     MessagingUsage,
+    TakenMessage,
     VirtualHost,
 )
 from streamlog.client.operate.views import dataclass_from_proto
@@ -270,6 +272,76 @@ class MessagingAdminMethods:
         return (
             await self._call_messaging_service(request, response_class, idempotent=False)
         ).messages
+
+    async def publish_message(
+        self,
+        exchange: str,
+        routing_key: str,
+        body: bytes,
+        *,
+        vhost: str = "/",
+        properties: Mapping[str, Any] | None = None,
+    ) -> bool:
+        """Publish one message to an exchange, and wait until it is stored. This suits tests.
+
+        Args:
+            exchange: The name of the exchange, or "" to send to the queue that `routing_key` names.
+            routing_key: The routing key.
+            body: The body, of at most 16 MiB.
+            vhost: The virtual host.
+            properties: Properties with the names of AMQP 0-9-1, such as "headers".
+
+        Returns:
+            Whether the message had any destination.
+
+        Raises:
+            ClientError: A destination refused the message. Others may have stored it.
+        """
+        check_text(exchange=exchange, routing_key=routing_key, vhost=vhost)
+        if not isinstance(body, bytes):
+            raise TypeError(f"body is of type {type(body).__name__}; give bytes")
+        request = pb.PublishMessageRequest(
+            vhost=vhost,
+            exchange=exchange,
+            routing_key=routing_key,
+            properties_json=_arguments_to_json(properties),
+            body=body,
+        )
+        response = await self._call_messaging_service(
+            request, pb.PublishMessageResponse, idempotent=False
+        )
+        if response.HasField("refusal"):
+            raise error_from_proto(response.refusal)
+        return response.routed
+
+    async def take_messages(
+        self, queue: str, count: int = 1, *, vhost: str = "/", then: str = "requeue"
+    ) -> list[TakenMessage]:
+        """Take the first messages of a queue in a virtual host. This counts as their delivery.
+
+        Args:
+            queue: The name of the queue.
+            count: The most messages to take, from 1 to 1,000. No further one is taken after 16 MiB.
+            vhost: The virtual host.
+            then: "requeue" returns them to the queue. "acknowledge" removes them, and "reject"
+                dead-letters them, even if the answer is then lost.
+
+        Returns:
+            The messages, in the order of the queue.
+        """
+        check_text(queue=queue, vhost=vhost, then=then)
+        request = pb.TakeMessagesRequest(
+            vhost=vhost, queue=queue, count=checked_uint32("count", count), then=then
+        )
+        response = await self._call_messaging_service(
+            request, pb.TakeMessagesResponse, idempotent=False
+        )
+        return [
+            dataclass_from_proto(
+                TakenMessage, message, properties=json.loads(message.properties_json)
+            )
+            for message in response.messages
+        ]
 
     async def list_bindings(
         self, *, vhost: str | None = None, kind: str | None = None, name: str | None = None

@@ -207,6 +207,27 @@ class MessagingConsumer:
 
 
 @dataclass(frozen=True, slots=True)
+class TakenMessage:
+    """A message that `Admin.take_messages` has taken from a queue in a virtual host.
+
+    Attributes:
+        exchange: The exchange to which it was published.
+        routing_key: Its routing key.
+        properties: Its properties by their names in AMQP 0-9-1, including "headers".
+        body: Its body.
+        redelivered: Whether it may have been delivered before.
+        messages_left: The number of ready messages that the queue had after this one.
+    """
+
+    exchange: str
+    routing_key: str
+    properties: Mapping[str, Any]
+    body: bytes
+    redelivered: bool
+    messages_left: int
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterListing(Generic[T]):
     """A list to which every node contributes its own entries.
 

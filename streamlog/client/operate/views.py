@@ -16,5 +16,5 @@ def dataclass_from_proto(kind: type[ViewT], message: Message, **others: Any) -> 
     for field in fields(dataclass):
         if field.name not in others:
             value = getattr(message, field.name)
-            others[field.name] = value if isinstance(value, int | str) else tuple(value)
+            others[field.name] = value if isinstance(value, int | str | bytes) else tuple(value)
     return kind(**others)

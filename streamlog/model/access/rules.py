@@ -257,6 +257,8 @@ RULES: Final[Mapping[str, Mapping[str, AccessRule]]] = {
         "ListConnections": _DESCRIBE_CLUSTER,
         "CloseConnection": _ALTER_CLUSTER,
         "ListConsumers": AccessRule(per_entry_permission=_topic(_DESCRIBE)),
+        "PublishMessage": AccessRule(per_entry_permission=_exchange_permission(Operation.WRITE)),
+        "TakeMessages": AccessRule(per_entry_permission=_topic(_READ)),
     },
     "streamlog.v1.MqttService": {
         "DescribeMqtt": _DESCRIBE_CLUSTER,

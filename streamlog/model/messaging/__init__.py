@@ -1,6 +1,7 @@
 """Defines the vocabulary of the messaging core, without I/O.
 
 - `values` has the typed values of headers, and `envelope` stores a message's metadata in a record.
+- `json_properties` converts that metadata to and from JSON.
 - `entries` has virtual hosts, exchanges, queues and bindings, and `names` their naming rules.
 - `arguments` validates the arguments of declarations.
 - `features` says which cluster version a declaration needs.

@@ -13,6 +13,7 @@ from streamlog.partitions.leader_calls import PartitionLeaderCalls
 from streamlog.protocols.native.messaging.changes import MessagingChangeHandler
 from streamlog.protocols.native.messaging.listings import MessagingListHandler
 from streamlog.protocols.native.messaging.local import LocalInspector
+from streamlog.protocols.native.messaging.messages import MessageHandler
 from streamlog.protocols.native.messaging.mqtt import MqttService
 from streamlog.protocols.native.messaging.nodes import SERVICE, ClusterInspector
 from streamlog.serving.handlers import HandlerFactory
@@ -34,6 +35,7 @@ class MessagingService:
         self._cluster_inspector = ClusterInspector(
             self._local_inspector, messaging.core.view, raft, calls, network
         )
+        self._message_handler = MessageHandler(messaging)
         self._mqtt_service = MqttService(messaging.core, calls)
 
     def services(self, handlers: HandlerFactory) -> list[Service]:
@@ -79,6 +81,10 @@ class MessagingService:
             "ListConsumers": unary_with_call(
                 pb.ListConsumersRequest, cluster_inspector.list_consumers
             ),
+            "PublishMessage": unary_with_call(
+                pb.PublishMessageRequest, self._message_handler.publish
+            ),
+            "TakeMessages": unary_with_call(pb.TakeMessagesRequest, self._message_handler.take),
         }
         inspect_handler = unary(InspectRequest, self._local_inspector.inspect)
         return [

@@ -89,6 +89,9 @@ def test_a_cluster_that_is_restarted_keeps_its_data(tmp_path: Path) -> None:
             (registry,) = re.findall(r"schema.registry.url=(\S+)", greeting)
             with urllib.request.urlopen(f"{registry}/health", timeout=TIMEOUT_S) as page:
                 assert page.read() == b"ok\n"
+            (management,) = re.findall(r"management API: (\S+)", greeting)
+            with urllib.request.urlopen(f"{management}/api/whoami", timeout=TIMEOUT_S) as page:
+                assert b"administrator" in page.read()
             kafka = re.findall(r"bootstrap.servers=127.0.0.1:(\d+),", greeting)
             socket.create_connection(("127.0.0.1", int(kafka[0])), TIMEOUT_S).close()
             for number in (2, 3):

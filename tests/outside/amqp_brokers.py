@@ -8,7 +8,7 @@ import asyncio
 import signal
 import threading
 import time
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from xmlrpc.server import SimpleXMLRPCServer
 
 from benchmarks.peers.rabbitmq import install_server
@@ -16,13 +16,14 @@ from streamlog.client import Admin
 from streamlog.model.access.entries import Acl, Operation, ResourceType
 from streamlog.tools.certs import directory as certificates
 from streamlog.tools.local_cluster import HOST, LISTENERS_VARIABLE, LocalCluster, free_ports
-from tests.amqp.brokers import QuietRabbitMq
+from tests.amqp.brokers import QuietRabbitMq, management_gateway
 from tests.outside.suite import Original
 from tests.support.brokers import PATIENT, running_peer
 from tests.support.patience import deadline
 
 RABBITMQ = Original("RabbitMQ 4", install_server)
 AMQP_PORT = 5672
+MANAGEMENT_PORT = 15672
 KILL_DELAY_S = 0.3
 """Tests kill the broker just after an acknowledgement, and do not expect that message again."""
 
@@ -78,7 +79,7 @@ class RabbitMq(QuietRabbitMq):
             )
             if self.port == AMQP_PORT:  # The tests of amqp091-go close connections through this.
                 (self.directory / "plugins1").write_text("[rabbitmq_management].\n")
-                file.write(f"management.tcp.ip = {HOST}\nmanagement.tcp.port = 15672\n")
+                file.write(f"management.tcp.ip = {HOST}\nmanagement.tcp.port = {MANAGEMENT_PORT}\n")
         return self._command
 
     def halt(self, number):
@@ -97,6 +98,15 @@ def running(job, name="broker", port=AMQP_PORT, is_secured=False):
     """Return a context manager that runs a broker. The port 0 stands for any free one."""
     place = job.scratch / name, port
     return running_peer(RabbitMq(*place) if job.original else Streamlog(*place, is_secured))
+
+
+def management_api(job, broker):
+    """Return a context manager that serves the management API, which RabbitMQ does by itself."""
+    return (
+        nullcontext()
+        if job.original
+        else management_gateway(broker.bootstrap, port=MANAGEMENT_PORT)
+    )
 
 
 @contextmanager

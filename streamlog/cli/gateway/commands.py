@@ -11,7 +11,7 @@ from typing import Annotated
 import typer
 
 from streamlog.cli.command import CliCommand, CommandGroup
-from streamlog.cli.gateway import pubsub
+from streamlog.cli.gateway import pubsub, rabbitmq
 from streamlog.cli.http_endpoint import (
     BindOption,
     CertFileOption,
@@ -135,5 +135,11 @@ GATEWAY = CommandGroup(
         pubsub.run_pubsub_gateway,
         "streamlog gateway pubsub",
         "streamlog gateway pubsub --project my-project --bind 127.0.0.1:8681",
+    ),
+    CliCommand(
+        "rabbitmq",
+        rabbitmq.run_rabbitmq_gateway,
+        "streamlog gateway rabbitmq",
+        "streamlog gateway rabbitmq --bind 0.0.0.0:15671 --https-cert-file tls.crt --https-key-file tls.key",
     ),
 )

@@ -15,7 +15,7 @@ import typer
 
 from streamlog.cli.command import CliCommand
 from streamlog.cli.console import CONSOLE_EXTRA, serving_console
-from streamlog.cli.gateway import pubsub
+from streamlog.cli.gateway import pubsub, rabbitmq
 from streamlog.cli.http_endpoint import HttpEndpoint, install_hint_if_missing
 from streamlog.cli.node.dev_profile import add_dev_profile, remove_dev_profiles
 from streamlog.cli.node.dev_protocols import (
@@ -85,7 +85,7 @@ def run_dev_cluster(
             "registry, the AMQP listeners and those of --protocols. With the default port, AMQP "
             "begins at 5672 instead, MQTT at 1883 (8083 on WebSocket), STOMP at 61613 "
             "(15674 on WebSocket), Redis at 6379, NATS at 4222, Service Bus at 5682, "
-            "and Pub/Sub at 8085 (8681 if MQTT has that port).",
+            "Pub/Sub at 8085 (8681 if MQTT has that port), and RabbitMQ's management API at 15672.",
         ),
     ] = FIRST_PORT_DEFAULT,
     secure: Annotated[
@@ -109,7 +109,7 @@ def run_dev_cluster(
 ) -> None:
     """Run a local cluster until Ctrl-C.
 
-    The command also serves the console and the REST API of the schema registry.
+    The command also serves the console, the schema registry and RabbitMQ's management API.
 
     The cluster's data is deleted when it stops. To keep the data, give the same --data-dir at every
     start, and repeat --protocols too.
@@ -158,6 +158,7 @@ def _run_until_stopped(
         if port == FIRST_PORT_DEFAULT
         else max(first_ports_by_protocol.values()) + node_count
     )
+    management_port = rabbitmq.DEFAULT_PORT if port == FIRST_PORT_DEFAULT else pubsub_port + 1
     cluster = LocalCluster(
         directory,
         node_count,
@@ -206,6 +207,7 @@ def _run_until_stopped(
                     lines = [
                         await serve_console(cluster, port + 3 * node_count, stack),
                         await serve_registry(cluster, port + 3 * node_count + 1, stack),
+                        await serve_management(cluster, management_port, stack),
                     ]
                     if PUBSUB in protocols:
                         lines.append(await serve_pubsub(cluster, pubsub_port, stack))
@@ -242,9 +244,20 @@ async def serve_registry(cluster: LocalCluster, port: int, stack: AsyncExitStack
     ):  # The nodes need the parsers.
         return f"No schema registry, because {install_hint}"
     url = await _start_server(serving_registry, cluster, port, stack)
+    return f"Schema registry: schema.registry.url={url}{_port_and_login_notes(cluster, url, port)}"
+
+
+async def serve_management(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
+    """Serve RabbitMQ's management API until `stack` closes. Return the start-up line with its URL."""
+    if install_hint := install_hint_if_missing(*rabbitmq.EXTRA):
+        return f"No management API of RabbitMQ, because {install_hint}"
+    url = await _start_server(rabbitmq.serving_management, cluster, port, stack)
+    return rabbitmq.URL_LABEL + url + _port_and_login_notes(cluster, url, port)
+
+
+def _port_and_login_notes(cluster: LocalCluster, url: str, port: int) -> str:
     port_taken_note = "" if url.endswith(f":{port}") else f"  (port {port} is not available)"
-    login_note = f"  (log in as {ADMIN})" if cluster.secure else ""
-    return f"Schema registry: schema.registry.url={url}{port_taken_note}{login_note}"
+    return port_taken_note + (f"  (log in as {ADMIN})" if cluster.secure else "")
 
 
 async def serve_pubsub(cluster: LocalCluster, port: int, stack: AsyncExitStack) -> str:
@@ -278,7 +291,7 @@ async def _start_server(
     stack: AsyncExitStack,
     cert_and_key_paths: tuple[Path, Path] | None = None,
 ) -> str:
-    """Start the console, the registry's REST API or the Pub/Sub gateway, and return its address.
+    """Start the console or a gateway, and return its address.
 
     If `port` is taken, use any free port.
     """

@@ -25,7 +25,7 @@ from streamlog.tools.rabbitmq_import.definitions import DefinitionItem, Definiti
 from streamlog.tools.rabbitmq_import.plan import RabbitImportPlan, RabbitImportStep
 
 ALTERNATIVES_MAX: Final = 200
-_OPERATIONS: Final = {
+OPERATIONS_BY_PERMISSION: Final = {
     "configure": (Operation.CREATE, Operation.DELETE),
     "write": (Operation.WRITE,),
     "read": (Operation.READ,),
@@ -46,7 +46,7 @@ _TAGS_REMARK: Final = (
 _INVALID_NAME_REMARK: Final = (
     "These users or permissions are left out, because a name is not allowed."
 )
-_PARTIAL_PERMISSION_REMARK: Final = (
+PARTIAL_PERMISSION_REMARK: Final = (
     "ACLs match only names and prefixes, so these permissions are imported in part or not at all."
     " Grant what is missing with 'streamlog acl allow'."
 )
@@ -75,7 +75,7 @@ class NameOrPrefix(NamedTuple):
         return name.startswith(self.name) if self.prefixed else name == self.name
 
 
-_MATCH_ALL: Final = NameOrPrefix("", True)
+MATCH_ALL: Final = NameOrPrefix("", True)
 
 
 def translate_pattern(
@@ -92,7 +92,7 @@ def translate_pattern(
     is_fully_translated = bool(alternatives)
     for alternative in alternatives:
         if alternative.lstrip("^").rstrip("$") == ".+" and not may_be_empty:
-            return [_MATCH_ALL], True
+            return [MATCH_ALL], True
         if (regex_match := _LITERAL_OR_PREFIX.fullmatch(alternative)) is None:
             is_fully_translated = False
             continue
@@ -100,7 +100,7 @@ def translate_pattern(
         name_or_prefix = NameOrPrefix(
             re.sub(r"\\(.)", r"\1", literal), bool(wildcard or not end_anchor)
         )
-        if name_or_prefix == _MATCH_ALL:
+        if name_or_prefix == MATCH_ALL:
             return [name_or_prefix], True
         is_fully_translated &= bool(start_anchor) and "." not in literal.replace(r"\.", "")
         names_and_prefixes += [name_or_prefix] * bool(literal)
@@ -145,7 +145,7 @@ def add_access_steps(definitions: Definitions, plan: RabbitImportPlan) -> None:
     # Denials come first, so that an interrupted import has not granted too much.
     for section, translate in (
         ("topic_permissions", _denying_acls),
-        ("permissions", _granting_acls),
+        ("permissions", granting_acls),
     ):
         acls = [
             acl
@@ -169,12 +169,13 @@ def _add_step_if_valid(plan: RabbitImportPlan, kind: str, entry: AccessEntry) ->
     return True
 
 
-def _granting_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterator[Acl]:
+def granting_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterator[Acl]:
+    """Yield the ACLs for a user's permission in a virtual host, and add any remarks to the plan."""
     user = permission["user"]
     vhost = permission["vhost"]
     label = f"user {user!r} in {vhost!r}"
     vhost_prefix = stored_name(vhost, "")
-    for field, operations in _OPERATIONS.items():
+    for field, operations in OPERATIONS_BY_PERMISSION.items():
         names_and_prefixes, is_fully_translated = translate_pattern(permission[field])
         resources = []
         for name, is_prefix in names_and_prefixes:
@@ -197,7 +198,7 @@ def _granting_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterat
                 ", ".join(name + "*" * is_prefix for _, name, is_prefix in resources) or "nothing"
             )
             plan.add_remark(
-                _PARTIAL_PERMISSION_REMARK,
+                PARTIAL_PERMISSION_REMARK,
                 f"{label}: {field} {permission[field]} grants {granted_names}",
             )
         yield from (
@@ -211,10 +212,14 @@ def _denying_acls(permission: DefinitionItem, plan: RabbitImportPlan) -> Iterato
     user = permission["user"]
     name = exchange_resource(permission["vhost"], permission["exchange"])
     for field in ("write", "read") if permission["exchange"] else ():  # "" is no topic exchange.
-        if translate_pattern(permission[field], may_be_empty=True)[0] != [_MATCH_ALL]:
+        if translate_pattern(permission[field], may_be_empty=True)[0] != [MATCH_ALL]:
             plan.add_remark(
                 ROUTING_KEYS_REMARK, f"user {user!r} on {name!r}: {field} {permission[field]}"
             )
             yield Acl(
-                USER_PREFIX + user, _OPERATIONS[field][0], ResourceType.EXCHANGE, name, deny=True
+                USER_PREFIX + user,
+                OPERATIONS_BY_PERMISSION[field][0],
+                ResourceType.EXCHANGE,
+                name,
+                deny=True,
             )

@@ -43,7 +43,7 @@ _IGNORED_REMARK: Final = (
     " they get the following arguments, but an application that declares them without those then"
     " gets the error 406 (PRECONDITION_FAILED)."
 )
-_LATER_DECLARATIONS_REMARK: Final = (
+LATER_DECLARATIONS_REMARK: Final = (
     "There are no policies, so these will not apply to anything that is declared later."
 )
 _NO_EQUIVALENT_REMARK: Final = (
@@ -82,7 +82,7 @@ class PolicyTranslator:
                     _NO_EQUIVALENT_REMARK, f"{label}: {', '.join(sorted(unsupported_keys))}"
                 )
             if keys - unsupported_keys:
-                self._plan.add_remark(_LATER_DECLARATIONS_REMARK, f"{label}: {policy['pattern']}")
+                self._plan.add_remark(LATER_DECLARATIONS_REMARK, f"{label}: {policy['pattern']}")
             try:
                 compiled_policies.append((re.compile(policy["pattern"]), policy))
             except re.error as error:

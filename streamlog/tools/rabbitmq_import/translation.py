@@ -27,7 +27,7 @@ from streamlog.tools.rabbitmq_import.definitions import (
 )
 from streamlog.tools.rabbitmq_import.permissions import add_access_steps
 from streamlog.tools.rabbitmq_import.plan import RabbitImportPlan, RabbitImportStep, label_of
-from streamlog.tools.rabbitmq_import.policies import PolicyTranslator
+from streamlog.tools.rabbitmq_import.policies import LATER_DECLARATIONS_REMARK, PolicyTranslator
 
 _STREAMS_REMARK: Final = (
     "Streams are left out. Create a topic for each, and bind it with --to-topic."
@@ -50,6 +50,15 @@ _DEFAULT_TYPE_REMARK: Final = (
     " (PRECONDITION_FAILED). If it gives no type, remove that argument from the file."
 )
 _PARAMETERS_REMARK: Final = "Shovels, federation, limits and other parameters are left out."
+MESSAGE_FLOW_REMARKS: Final = (
+    _STREAMS_REMARK,
+    _RESERVED_REMARK,
+    _UNSUPPORTED_REMARK,
+    _DEFAULT_TYPE_REMARK,
+    _PARAMETERS_REMARK,
+    LATER_DECLARATIONS_REMARK,
+)
+"""The remarks about omissions that change where messages go, or whether they are kept."""
 _AUTOMATIC_PARAMETERS: Final = ("cluster_name", "cluster_tags", "internal_cluster_id")
 """The global parameters that RabbitMQ sets by itself, and that are therefore not reported."""
 
@@ -157,7 +166,11 @@ def _add_binding(
     if destination_kind not in (EXCHANGE, QUEUE):
         plan.add_remark(_UNSUPPORTED_REMARK, f"{label}: destination_type must be queue or exchange")
     elif any(
-        (vhost, *kind_and_name) in skipped_queues_and_exchanges or _is_reserved_name(*kind_and_name)
+        (vhost, *kind_and_name) in skipped_queues_and_exchanges
+        or (
+            _is_reserved_name(*kind_and_name)
+            and not kind_and_name[1].startswith(names.TOPIC_PREFIX)
+        )
         for kind_and_name in source_and_destination
     ):
         plan.add_remark(_SKIPPED_BINDING_REMARK, label)

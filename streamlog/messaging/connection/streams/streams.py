@@ -39,6 +39,8 @@ AUDITED_TRIMS_MAX: Final = 1_000
 
 Only the first such XADD to a stream is audited. At this limit, the connection forgets them all.
 """
+NEW_STREAM_GRACE_S: Final = 0.25
+"""How long the deletion of a stream waits if that stream has never had an entry."""
 WRITABLE_STREAMS_MAX: Final = 100
 """The most streams for which a session remembers that it may add entries."""
 
@@ -157,11 +159,22 @@ class RedisStreams:
         """Delete a stream's topic, and return whether it existed."""
         if (topic := await self.find_deletable(key)) is None:
             return False
+        await self._let_first_entries_in(TopicStream(topic, self._core.topic_access))
         delete = partial(self._core.cluster.delete_topic, topic.name, topic_id=topic.topic_id)
         await self._change_and_audit("DeleteTopic", topic.name, delete, Reason.UNKNOWN_TOPIC)
         # A node that did not know of the deletion would add the next entries to the deleted topic.
         await self._core.cluster.await_metadata(self._core.view.metadata_offset)
         return True
+
+    async def _let_first_entries_in(self, stream: TopicStream) -> None:
+        """Give the XADDs that have just created a stream time to store their entries.
+
+        Creating a stream takes longer than deleting it, so repeated deletions would starve them.
+        """
+        with suppress(TimeoutError, StreamlogError):
+            async with asyncio.timeout(4 * NEW_STREAM_GRACE_S):
+                if not (await stream.read_bounds()).end:
+                    await asyncio.sleep(NEW_STREAM_GRACE_S)
 
     async def _change_and_audit(
         self,

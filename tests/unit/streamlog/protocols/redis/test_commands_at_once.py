@@ -140,6 +140,20 @@ def test_an_entry_outlasts_several_deletions_of_its_stream(world, monkeypatch, d
     assert offset(reply) == 0 if deletions == 3 else "was deleted" in str(reply)
 
 
+def test_a_client_that_keeps_deleting_a_stream_lets_entries_through(world, monkeypatch):
+    writer, deleter, append = connect(world), world.redis(), TopicStream.append
+
+    async def slow(stream, request):
+        await asyncio.sleep(0.1)  # A new stream needs this long to get its leader.
+        return await append(stream, request)
+
+    monkeypatch.setattr(TopicStream, "append", slow)
+    writer.send("XADD a * n 1")
+    while not writer.replies:
+        deleter.ask("DEL a")
+    assert offset(writer.next()) == 0
+
+
 def test_a_defect_ends_only_its_connection(world, monkeypatch):
     client = connect(world)
     monkeypatch.setattr(RedisStreams, "try_add", lambda *_, **__: 1 / 0)

@@ -266,7 +266,8 @@ def test_a_connection_is_listed_and_closed(api, connection):
         return [each for each in connections if has(each, user_provided_name=api.vhost, channels=1)]
 
     (listed,) = until(find)
-    assert has(listed, protocol="AMQP 0-9-1", state="running", peer_host="127.0.0.1")
+    assert listed["name"] in [each["name"] for each in api.get("/connections/username/guest")]
+    assert has(listed, user="guest", protocol="AMQP 0-9-1", state="running", peer_host="127.0.0.1")
     assert api.status("DELETE", f"/connections/{quote(listed['name'])}") == 204
     with pytest.raises(pika.exceptions.ConnectionClosedByBroker, match="320"):
         connection.sleep(WAIT_S)
@@ -281,6 +282,7 @@ def test_a_user_has_tags_and_permissions(api):
     assert {"name": name, "tags": ["management"]} in api.get("/users?columns=name,tags")
     path = f"/permissions/~/{name}"
     assert api.status("GET", path) == 404
+    assert name in [each["name"] for each in api.get("/users/without-permissions")]
     narrow = {"configure": "^$", "write": r"^amq\.default$|^billing\..*", "read": "^a b$|^jobs$"}
     for patterns, status in ((ALL, 201), (narrow, 204)):
         assert api.status("PUT", path, patterns) == status
@@ -290,6 +292,9 @@ def test_a_user_has_tags_and_permissions(api):
     assert api.status("PUT", path, ALL | {"read": "("}) == 400
     assert [api.status("DELETE", path), api.status("GET", path)] == [204, 404]
     assert [api.status("DELETE", user), api.status("GET", user)] == [204, 404]
+    api.call("PUT", user, {"password": "a long password", "tags": ""})
+    api.call("POST", "/users/bulk-delete", {"users": [name, "none"]})
+    assert api.status("GET", user) == 404
 
 
 def test_exported_definitions_restore_a_virtual_host(api):

@@ -18,9 +18,9 @@ from tests.support.patience import PATIENCE_S
 PAGE = Path(__file__).parents[2] / "docs" / "operators" / "rabbitmq-management.md"
 VARIABLES = {"vhost": "secret", "kind": "q", "properties_key": "secret", "node": "streamlog@node-1"}
 ALL = {"configure": ".*", "write": ".*", "read": ".*"}
-MESSAGE = {"routing_key": "secret", "payload": "", "payload_encoding": "string", "properties": {}}
+MESSAGE = {"routing_key": "secret", "payload": "", "payload_encoding": "string"}
 GET = {"count": 9, "ackmode": "ack_requeue_false", "encoding": "auto"}
-BODY = {**ALL, **MESSAGE, **GET, "type": "topic", "tags": "", "queues": []}
+BODY = {**ALL, **MESSAGE, **GET, "type": "topic", "tags": "", "users": ["secret"]}
 """This is a valid body for nearly every route."""
 PASSWORD = "a long password"
 
@@ -81,7 +81,8 @@ def test_no_route_shows_or_changes_anything_without_a_permission(api):
         path = re.sub(r"{(\w+)}", lambda match: VARIABLES.get(match[1], "secret"), route)
         for method in handlers:
             body = BODY | {"type": "topic" if "exchanges" in path else "classic"}
-            body["queues"] = [{"vhost": "secret", "name": "new"}]
+            if "definitions" in path:
+                body = {"queues": [{"vhost": "secret", "name": "new"}]}
             for stranger in ("", "unknown"):
                 response = api(method, path, body, stranger)
                 assert response.status_code == 401, (method, path)
@@ -90,11 +91,18 @@ def test_no_route_shows_or_changes_anything_without_a_permission(api):
             if response.is_success:
                 assert (method, "secret" in response.text) == ("GET", False), path
             else:
-                assert response.status_code in (400, 401, 404), (method, path, response.text)
+                is_hidden = response.status_code == 404
+                is_unsupported = (method, path.split("/")[2]) == ("PUT", "policies")
+                assert is_hidden or is_unsupported or "may not" in response.text, (
+                    method,
+                    path,
+                    response.text,
+                )
     assert api.state() == before
 
 
 def test_permissions_and_tags_take_effect(api):
+    assert api("GET", "/api/permissions/secret/admin").json().items() >= ALL.items()
     user = api.user()
     queue, permission = "/api/queues/secret/app.jobs", f"/api/permissions/secret/{user}"
     patterns = dict.fromkeys(ALL, r"^app\.")

@@ -17,6 +17,8 @@ from streamlog.gateways.rest.errors import HttpRefusal
 ItemT = TypeVar("ItemT")
 JsonObject = dict[str, Any]
 
+ANONYMOUS_USER: Final = "guest"
+"""The name of a caller or a connection without a login."""
 DEFAULT_EXCHANGE_IN_PATHS: Final = "amq.default"
 _TYPE_NAMES: Final = {str: "text", bool: "true or false", int: "a whole number", dict: "an object"}
 

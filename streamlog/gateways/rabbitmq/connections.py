@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from streamlog.client import Admin, MessagingConnection, MessagingConsumer
 from streamlog.gateways.rabbitmq.call import (
+    ANONYMOUS_USER,
     NO_CONTENT,
     JsonObject,
     ManagementCall,
@@ -20,7 +21,7 @@ def _connection_json(connection: MessagingConnection) -> JsonObject:
     return {
         "name": connection.connection_id,
         "vhost": connection.vhost,
-        "user": connection.user,
+        "user": connection.user or ANONYMOUS_USER,
         "node": node_name(connection.node_id),
         "protocol": connection.protocol,
         "type": "network",
@@ -37,7 +38,7 @@ async def list_connections(call: ManagementCall) -> list[JsonObject]:
     """Return all connections, or those of the virtual host or the user in the path."""
     listing = await call.admin.list_connections(vhost=call.path.get("vhost"))
     user = call.path.get("user")
-    return [_connection_json(each) for each in listing.items if user in (None, each.user)]
+    return [each for each in map(_connection_json, listing.items) if user in (None, each["user"])]
 
 
 async def get_connection(call: ManagementCall) -> JsonObject:
@@ -63,7 +64,10 @@ def _consumer_json(consumer: MessagingConsumer) -> JsonObject:
     return {
         "consumer_tag": consumer.tag,
         "queue": {"name": consumer.queue, "vhost": consumer.vhost},
-        "channel_details": {"connection_name": consumer.connection_id, "user": consumer.user},
+        "channel_details": {
+            "connection_name": consumer.connection_id,
+            "user": consumer.user or ANONYMOUS_USER,
+        },
         "ack_required": not consumer.auto_ack,
         "exclusive": consumer.exclusive,
         "prefetch_count": consumer.prefetch,

@@ -31,7 +31,7 @@ async def publish(call: ManagementCall) -> Reply:
             raise bad_request("The payload is not valid Base64.") from None
     properties = {
         name: {} if value == [] else value
-        for name, value in call.field("properties", dict).items()
+        for name, value in call.field("properties", dict, {}).items()
         if name in (*PROPERTIES, "headers") and value is not None
     }
     is_routed = await call.admin.publish_message(

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Sequence
 from typing import Final
 
 from streamlog.gateways.rabbitmq.call import (
+    DEFAULT_EXCHANGE_IN_PATHS,
     NO_CONTENT,
     JsonObject,
     ManagementCall,
@@ -18,7 +19,7 @@ from streamlog.gateways.rabbitmq.call import (
     require_one,
 )
 from streamlog.gateways.rabbitmq.topology import visible_vhosts
-from streamlog.gateways.rabbitmq.users import AccessListing, read_access
+from streamlog.gateways.rabbitmq.users import AccessListing, list_users, read_access
 from streamlog.model.access.entries import ANY, USER_PREFIX, Acl, Operation, ResourceType
 from streamlog.model.messaging.names import exchange_resource, stored_name
 from streamlog.tools.rabbitmq_import.permissions import (
@@ -58,10 +59,14 @@ class _VirtualHostAcls:
         covers_all = prefix.startswith(acl.name) if acl.prefixed else acl.name == ANY
         return MATCH_ALL if covers_all else None
 
-    def permission_json(self, user: str, grants: Iterable[Acl]) -> JsonObject | None:
+    def permission_json(self, user: str, grants: Sequence[Acl]) -> JsonObject | None:
         """Describe what a user's ACLs allow here, or return None if none of them applies."""
         if not (matches := {acl: names for acl in grants if (names := self.names_of(acl))}):
             return None
+        may_use_all_exchanges = any(
+            acl.resource_type is ResourceType.CLUSTER and acl.operation is not Operation.DESCRIBE
+            for acl in grants
+        )
         permission = {"user": user, "vhost": self.vhost}
         for field, (operation, *_) in OPERATIONS_BY_PERMISSION.items():
             names_by_type = {resource_type: set[NameOrPrefix]() for resource_type in self._prefixes}
@@ -69,10 +74,8 @@ class _VirtualHostAcls:
                 if acl.operation in (operation, Operation.ALL):
                     names_by_type[acl.resource_type].add(names)
             exchanges, queues = names_by_type.values()
-            if (
-                field == "write" and MATCH_ALL in queues
-            ):  # That is the right to the default exchange.
-                queues = {NameOrPrefix("amq.default", False)}
+            if field == "write" and MATCH_ALL in queues and not may_use_all_exchanges:
+                queues = {NameOrPrefix(DEFAULT_EXCHANGE_IN_PATHS, False)}
             # A name with unusual characters has a hash in its queue's ACL, but not in its exchange's.
             queues -= {NameOrPrefix(self._stored_form(name), False) for name, _ in exchanges}
             permission[field] = _as_pattern(sorted(exchanges | queues))
@@ -117,6 +120,12 @@ async def list_permissions(call: ManagementCall) -> list[JsonObject]:
     listing = await read_access(call)
     users = [call.path["user"]] if "user" in call.path else listing.users
     return await permissions_json(listing, users, await _vhosts_in_path(call))
+
+
+async def list_users_without_permissions(call: ManagementCall) -> list[JsonObject]:
+    """Return the users who have a permission in no virtual host."""
+    permitted_users = {permission["user"] for permission in await list_permissions(call)}
+    return [user for user in await list_users(call) if user["name"] not in permitted_users]
 
 
 async def get_permission(call: ManagementCall) -> JsonObject:

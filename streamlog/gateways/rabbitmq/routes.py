@@ -101,6 +101,8 @@ ROUTES: Final[Mapping[str, Mapping[str, Handler]]] = {
     "/api/consumers/{vhost}": {"GET": connections.list_consumers},
     "/api/whoami": {"GET": users.who_am_i},
     "/api/users": {"GET": users.list_users},
+    "/api/users/without-permissions": {"GET": permissions.list_users_without_permissions},
+    "/api/users/bulk-delete": {"POST": users.delete_users},
     "/api/users/{user}": {
         "GET": users.get_user,
         "PUT": users.put_user,

@@ -9,20 +9,22 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
+from http import HTTPStatus
 from typing import Final
 
 from streamlog.client import PermissionDenied
 from streamlog.client.security import checked_password
 from streamlog.gateways.rabbitmq.call import (
+    ANONYMOUS_USER,
     NO_CONTENT,
     JsonObject,
     ManagementCall,
     Reply,
     bad_request,
     declared,
-    not_found,
     require_one,
 )
+from streamlog.gateways.rest.errors import HttpRefusal
 from streamlog.model.access.checks import check_entry
 from streamlog.model.access.entries import (
     ANY,
@@ -93,7 +95,8 @@ async def read_access(call: ManagementCall) -> AccessListing:
     """Fetch the cluster's users, and check that it has the user in the path, if there is one."""
     listing = AccessListing(await call.admin.describe_access())
     if "user" in call.path and call.path["user"] not in listing.users:
-        raise not_found()
+        error_message = f"The cluster has no user {call.path['user'][:130]!r}."
+        raise HttpRefusal(HTTPStatus.NOT_FOUND, error_message)
     return listing
 
 
@@ -112,7 +115,7 @@ async def who_am_i(call: ManagementCall) -> JsonObject:
     """Return the caller's name and tags. A caller without a login may do anything."""
     principal = (await call.admin.who_am_i()).principal
     if not principal.startswith(USER_PREFIX):
-        return {"name": "guest", "tags": ["administrator"]}
+        return {"name": ANONYMOUS_USER, "tags": ["administrator"]}
     name = principal.removeprefix(USER_PREFIX)
     with suppress(PermissionDenied):
         return {"name": name, "tags": (await read_access(call)).user_json(name)["tags"]}
@@ -182,4 +185,14 @@ async def delete_user(call: ManagementCall) -> Reply:
     """Delete a user with its keys, roles and ACLs."""
     await read_access(call)
     await call.admin.alter_access(remove=[User(call.path["user"])])
+    return NO_CONTENT
+
+
+async def delete_users(call: ManagementCall) -> Reply:
+    """Delete all the users that the body names, or none. Unknown names are ignored."""
+    names = call.fields.get("users")
+    if not (isinstance(names, list) and all(isinstance(name, str) for name in names)):
+        raise bad_request("'users' must be a list of names.")
+    if existing_names := sorted({*names} & {*(await read_access(call)).users}):
+        await call.admin.alter_access(remove=list(map(User, existing_names)))
     return NO_CONTENT

@@ -117,7 +117,9 @@ def _parse_item(
         **{key: value for key, value in raw_item.items() if value not in (None, [])},
     }
     if "vhost" in defaults_by_field and definition["vhost"] is None:
-        hint = "as in the export of a single virtual host; name that one with --vhost"
+        hint = (
+            "as in the export of a single virtual host; name that one, with --vhost or in the URL"
+        )
         raise UnusableFile(f"has {item_label} without a 'vhost', {hint}")
     for name, default in defaults_by_field.items():
         expected_type = default if isinstance(default, type) else type(default)

@@ -93,6 +93,8 @@ class Tour:
             lines.append(line)
             if amqp := re.search(r"amqp://127.0.0.1:(\d+)", line):
                 self.ports["5672"] = amqp[1]
+            if management := re.search(r"management API: http://127.0.0.1:(\d+)", line):
+                self.ports["15672"] = management[1]
             if "Ctrl-C" in line:
                 break
         return "".join(lines)

@@ -324,8 +324,8 @@ for module in pkgutil.walk_packages(streamlog.__path__, "streamlog."):
         if module.name.startswith(tuple(f"streamlog.schemas.{name}" for name in ("avro.", "json_schema.", "protobuf.", "structure"))):
             assert error.name in ("fastavro", "jsonschema_rs", "re2"), error
             continue
-        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "pytest", "opentelemetry", "google.pubsub_v1", "google.rpc"), error
-        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "pubsub", "sqs", "registry", "console", "asgi_server", "plugin", "tracing"} & {*module.name.split(".")}, module.name
+        assert error.name in ("pyarrow", "duckdb", "pyspark", "confluent_kafka", "psycopg", "starlette", "jinja2", "uvicorn", "re2", "pytest", "opentelemetry", "google.pubsub_v1", "google.rpc"), error
+        assert {"analytics", "arrow", "spark", "imports", "kafka_import", "outbox", "pubsub", "sqs", "registry", "rabbitmq", "rest", "console", "asgi_server", "plugin", "tracing"} & {*module.name.split(".")}, module.name
 assert replication.OWNER == consumer_groups.OWNER == "user"
 """
     done = run(server, "-c", code)

@@ -304,7 +304,7 @@ class MessagingAdminMethods:
             vhost=vhost,
             exchange=exchange,
             routing_key=routing_key,
-            properties_json=_arguments_to_json(properties),
+            properties_json=_arguments_to_json(properties, "properties"),
             body=body,
         )
         response = await self._call_messaging_service(
@@ -505,12 +505,14 @@ def checked_filters(**filters: str | None) -> dict[str, Any]:
     return given_filters
 
 
-def _arguments_to_json(arguments: Mapping[str, Any] | None) -> str:
+def _arguments_to_json(arguments: Mapping[str, Any] | None, name: str = "arguments") -> str:
     def refuse(value: object) -> None:
-        raise TypeError(f"an argument is {value!r}; give a str, a number, a bool, a list or a dict")
+        raise TypeError(
+            f"one of the {name} is {value!r}; give a str, a number, a bool, a list or a dict"
+        )
 
     if arguments is not None and not isinstance(arguments, Mapping):
-        raise TypeError(f"arguments are {arguments!r}; give a dict")
+        raise TypeError(f"{name} are {arguments!r}; give a dict")
     return json.dumps(dict(arguments or {}), default=refuse)
 
 

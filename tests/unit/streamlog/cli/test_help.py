@@ -39,6 +39,7 @@ RUN_UNTIL_STOPPED = {
     ("outbox",),
     ("gateway", "sqs"),
     ("gateway", "pubsub"),
+    ("gateway", "rabbitmq"),
     ("queue", "work"),
 }
 DESTROY = {

@@ -89,8 +89,8 @@ class MqttClients:
 
         choose = HubAttachment.choose_subscription_hub
 
-        async def choosing(to: HubAttachment, client: Any) -> None:
-            await choose(to, client)
+        async def choosing(to: HubAttachment, client: Any, qos: int) -> None:
+            await choose(to, client, min(qos, 1))  # A guest can get QoS 2 from a later SUBSCRIBE.
             self.load.counts["nearby guest attached"] += to.subscription_hub is not to.home_hub
 
         async def insisting(uplink: HubClient, request: TellRequest) -> TellResponse:

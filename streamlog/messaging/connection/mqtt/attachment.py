@@ -153,9 +153,14 @@ class HubAttachment:
             if self.guest_hub is None:
                 await self._connect_guest_session(client, result.guest_key)
 
-    async def choose_subscription_hub(self, client: NotificationReceiver) -> None:
-        """Set `subscription_hub`, and give the connection a nearby guest session if that is not its home."""
-        if self.subscription_hub is None:
+    async def choose_subscription_hub(self, client: NotificationReceiver, qos: int) -> None:
+        """Set `subscription_hub`, and give the connection a nearby guest session if that is not its home.
+
+        With QoS 2 it is the home, which answers the client's own message before it delivers it.
+        """
+        if self.subscription_hub is None and qos == 2:
+            self.subscription_hub = self.home_hub
+        elif self.subscription_hub is None:
             hub = self._hub_clients.directory.nearby_hub_of(
                 self.home_hub.hub, self._core.hub_runner.hubs
             )

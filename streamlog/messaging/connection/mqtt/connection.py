@@ -271,8 +271,8 @@ class HubConnection:
         try:
             if any(subscription.group for subscription in filters):
                 await self._attachment.ensure_guest_session(self)
-            if not all(subscription.group for subscription in filters):
-                await self._attachment.choose_subscription_hub(self)
+            if qos_levels := [each.qos for each in filters if not each.group]:
+                await self._attachment.choose_subscription_hub(self, max(qos_levels))
         except StreamlogError as error:
             self.end(error)
             return [error] * len(filters)

@@ -63,6 +63,7 @@ def test_the_death_of_its_homes_node_delays_no_message(world):
 def test_every_kind_of_delivery_is_completed_at_the_right_hub(world):
     sender, device = at(world, 1, "s"), clean(world, receive_max=2)
     sender.publish(b"retained", retain=1)
+    device.subscribe("other", qos=1)  # The first subscription chooses the hub.
     device.subscribe(qos=2)
     device.subscribe("shared", qos=2, group="g")
     for qos in (1, 2):
